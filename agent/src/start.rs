@@ -8,6 +8,7 @@ use crate::launcher::{self, Word};
 use crate::machine::host::{self, Host};
 use crate::membership::own_key;
 use crate::mps::Mps;
+use crate::runtime::api::ApiSocket;
 use crate::runtime::docker::{self, DockerRuntime, ImageSettings};
 use crate::runtime::process::{Account, Environments, ProcessRuntime, ProcessSettings};
 use crate::runtime::{NodeContext, Runtime};
@@ -71,6 +72,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         binds: config.binds.clone(),
         mps: mps.clone(),
         secrets: Some(Arc::new(transfer.clone())),
+        api: api_socket(&config),
     });
     let word = Arc::new(Word::default());
     let process = process_runtime(&config, &context, &word)?;
@@ -254,6 +256,17 @@ fn start_anew_once_reached(config: &AgentConfig) -> Option<AbortOnDropHandle<()>
             .look_for_address(ASK_FOR_ADDRESS_AFTER, start_anew)
             .await;
     })))
+}
+
+fn api_socket(config: &Arc<AgentConfig>) -> Option<ApiSocket> {
+    let socket = config
+        .containers
+        .then(|| ApiSocket::open(Arc::clone(config)))?;
+    socket
+        .inspect_err(
+            |error| tracing::warn!(%error, "pipelines cannot run in containers on this node"),
+        )
+        .ok()
 }
 
 fn process_runtime(

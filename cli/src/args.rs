@@ -17,12 +17,14 @@ use crate::commands::models::Models;
 use crate::commands::new::New;
 use crate::commands::nodes::Nodes;
 use crate::commands::open::Open;
+use crate::commands::pipelines::Pipelines;
 use crate::commands::policy::Policy;
 use crate::commands::pools::Pools;
-use crate::commands::predict::Predict;
+use crate::commands::predict::{Label, Predict};
 use crate::commands::quotas::Quotas;
 use crate::commands::run::args::RunArgs;
 use crate::commands::runs::{self, Runs, cancel::Cancel, logs::Logs};
+use crate::commands::schedule::ScheduleArgs;
 use crate::commands::secrets::Secrets;
 use crate::commands::serve::{args::Service, launcher::Launcher, up::Up};
 use crate::commands::settings::CheckSettings;
@@ -90,6 +92,11 @@ pub enum Command {
     Exec(Exec),
     /// Reach a port of a live run from here: a notebook, TensorBoard
     PortForward(PortForward),
+    /// Python functions whose steps are runs: run, list, show, stop
+    #[command(subcommand)]
+    Pipelines(Pipelines),
+    /// Have a pipeline or a script start by itself: at times, on new data, on an alert
+    Schedule(Box<ScheduleArgs>),
     /// Registered models and their versions; import, diff and compare them
     #[command(subcommand)]
     Models(Models),
@@ -100,6 +107,10 @@ pub enum Command {
     Deployments(Deployments),
     /// Ask a served model
     Predict(Predict),
+    /// Send true labels to a served classifier, which measures its live accuracy by them
+    Label(Label),
+    /// Models that drift or have lost accuracy, and schedules that have paused themselves
+    Alerts,
     /// Releases that want a second person's word
     #[command(subcommand)]
     Approvals(Approvals),

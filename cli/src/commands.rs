@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod adoption;
+pub mod alerts;
 pub mod approvals;
 pub mod artifacts;
 pub mod audit;
@@ -17,12 +18,14 @@ pub mod models;
 pub mod new;
 pub mod nodes;
 pub mod open;
+pub mod pipelines;
 pub mod policy;
 pub mod pools;
 pub mod predict;
 pub mod quotas;
 pub mod run;
 pub mod runs;
+pub mod schedule;
 pub mod secrets;
 pub mod serve;
 pub mod settings;

@@ -8,9 +8,9 @@ use crate::commands::serve::{
     agent_alone, coordinator_alone, doctor, gateway_alone, install, launcher, up,
 };
 use crate::commands::{
-    Outcome, access, adoption, approvals, artifacts, audit, budgets, cluster, cost, decisions,
-    enter, import, invitation, models, new, nodes, open, policy, pools, predict, quotas, run,
-    secrets, settings, simulate, start, sync, templates, tenants,
+    Outcome, access, adoption, alerts, approvals, artifacts, audit, budgets, cluster, cost,
+    decisions, enter, import, invitation, models, new, nodes, open, pipelines, policy, pools,
+    predict, quotas, run, schedule, secrets, settings, simulate, start, sync, templates, tenants,
 };
 use crate::completion;
 use crate::failure::Failure;
@@ -35,10 +35,14 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Stop(args) => ask(cancel::run(&client()?, printer, args)),
         Command::Exec(args) => ask(enter::exec(&client()?, printer, args)),
         Command::PortForward(args) => ask(enter::port_forward(&client()?, printer, args)),
+        Command::Pipelines(verb) => ask(pipelines::run(global, printer, verb)),
+        Command::Schedule(args) => ask(schedule::run(global, printer, *args)),
         Command::Models(verb) => ask(models::run(global, printer, verb)),
         Command::Deploy(args) => ask(deploy::run(&client()?, printer, args)),
         Command::Deployments(verb) => ask(deployments::run(&client()?, printer, verb)),
         Command::Predict(args) => ask(predict::predict(global, printer, args)),
+        Command::Label(args) => ask(predict::label(global, printer, args)),
+        Command::Alerts => ask(alerts::list(&client()?, printer)),
         Command::Approvals(verb) => ask(approvals::run(&client()?, printer, verb)),
         Command::Artifacts(verb) => ask(artifacts::run(&client()?, printer, verb)),
         Command::Cost(args) => ask(cost::report(&client()?, printer, args)),

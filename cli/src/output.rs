@@ -6,6 +6,7 @@ pub mod amounts;
 pub mod audited;
 pub mod decided;
 pub mod escapes;
+pub mod graph;
 mod paint;
 pub mod plan;
 pub mod plot;

@@ -8,6 +8,7 @@ mod api;
 pub mod backup;
 mod blobs;
 mod convert_agent;
+mod cron;
 pub mod driver;
 mod leader;
 mod listener;

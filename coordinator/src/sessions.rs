@@ -591,7 +591,11 @@ mod tests {
                     .map(|url| ("acme-*".to_owned(), url.to_owned()))
                     .into_iter()
                     .collect(),
-                launch: LaunchOptions { shm_size_mib }.to_wire(),
+                launch: LaunchOptions {
+                    shm_size_mib,
+                    pipeline: None,
+                }
+                .to_wire(),
                 ..Workload::default()
             };
             let assignment = Assignment {

@@ -18,8 +18,10 @@ mod history;
 mod nodes;
 pub mod number;
 mod outlook;
+mod pipelines;
 mod routes;
 mod runs;
+mod schedules;
 mod sessions;
 mod settings;
 mod tracking;
@@ -35,14 +37,17 @@ pub use deployments::*;
 pub use history::*;
 pub use nodes::*;
 pub use outlook::*;
+pub use pipelines::*;
 pub use routes::*;
 pub use runs::*;
+pub use schedules::*;
 pub use sessions::*;
 pub use settings::*;
 pub use tracking::*;
 
 pub use platform_spec::{
-    AuditEntry, LaunchOptions, RunPolicy, ServingPolicy, Warning, WarningSignal,
+    AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed, Overlap, RunPolicy,
+    ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
 
 use schemars::JsonSchema;

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 /// The least and the most size of `/dev/shm` that a run may ask for, in MiB.
 const SHM_SIZES_MIB: std::ops::RangeInclusive<u64> = 1..=16 * 1024 * 1024;
 
+/// In bytes. The name is also the value of a cost tag.
+const LONGEST_FUNCTION_NAME: usize = 128;
+
 /// How a node starts the processes of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -14,6 +17,9 @@ pub struct LaunchOptions {
     /// container may use of memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shm_size_mib: Option<u64>,
+    /// Name of the pipeline that the run drives. Such a run can reach the API from within a container, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pipeline: Option<String>,
 }
 
 impl LaunchOptions {
@@ -24,7 +30,11 @@ impl LaunchOptions {
 
     /// The feature level that every coordinator needs before a run may ask for this.
     pub fn feature_level(&self) -> u32 {
-        if self.shm_size_mib.is_some() { 11 } else { 0 }
+        match (&self.pipeline, self.shm_size_mib) {
+            (Some(_), _) => 12,
+            (None, Some(_)) => 11,
+            (None, None) => 0,
+        }
     }
 
     /// Checks the options of a run.
@@ -33,6 +43,9 @@ impl LaunchOptions {
     ///
     /// What was given, and what is allowed.
     pub fn check(&self, is_in_container: bool) -> Result<(), (String, String)> {
+        self.pipeline
+            .as_deref()
+            .map_or(Ok(()), check_function_name)?;
         let Some(size_mib) = self.shm_size_mib else {
             return Ok(());
         };
@@ -72,13 +85,34 @@ impl LaunchOptions {
     }
 }
 
+/// Checks the name of a pipeline or step, which is that of a Python function.
+///
+/// # Errors
+///
+/// What was given, and what is allowed.
+pub fn check_function_name(name: &str) -> Result<(), (String, String)> {
+    let is_word = name
+        .chars()
+        .all(|letter| letter.is_alphanumeric() || letter == '_');
+    if is_word && (1..=LONGEST_FUNCTION_NAME).contains(&name.len()) {
+        return Ok(());
+    }
+    Err((
+        format!("{name:?} is not the name of a function"),
+        format!("letters, digits and '_', up to {LONGEST_FUNCTION_NAME} bytes"),
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn shared_memory_is_for_containers_and_has_a_size() {
-        let asking = |shm_size_mib| LaunchOptions { shm_size_mib };
+        let asking = |shm_size_mib| LaunchOptions {
+            shm_size_mib,
+            pipeline: None,
+        };
         for (options, is_in_container, is_allowed) in [
             (asking(None), false, true),
             (asking(Some(8192)), true, true),

@@ -5,17 +5,21 @@
 
 /// The feature level of this program. A coordinator and an agent tell it each other, so that neither asks for what the other
 /// does not know.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;
 
 mod audit;
 pub mod journal;
 mod launch;
 mod runs;
+mod schedules;
 mod serving;
+mod steps;
 mod warning;
 
 pub use audit::AuditEntry;
-pub use launch::LaunchOptions;
+pub use launch::{LaunchOptions, check_function_name};
 pub use runs::RunPolicy;
+pub use schedules::{CronTrigger, DataTrigger, Missed, Overlap, Triggers};
 pub use serving::{ANY_FRAMEWORK, ServingPolicy};
+pub use steps::{DataSource, StepOptions};
 pub use warning::{Warning, WarningSignal};

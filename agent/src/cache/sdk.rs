@@ -1,5 +1,6 @@
 //! The Python SDK that this binary carries, unpacked once for each content.
 
+use crate::machine::programs;
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::io;
@@ -54,6 +55,18 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
             Ok(target)
         }
         Err(error) => Err(error),
+    }
+}
+
+/// Writes the bytecode of the modules that steps of pipelines import. Runs may not write into the SDK's folder, and
+/// compiling them takes longer than all else in the start of a short step.
+pub async fn compile(folder: &Path, python: &Path) {
+    let package = folder.join("engineersofai_platform");
+    let mut command = tokio::process::Command::new(python);
+    command.args(["-I", "-S", "-m", "compileall", "-q", "-l"]);
+    command.arg(package.join("pipelines")).arg(&package);
+    if let Err(error) = programs::ask(&mut command, "").await {
+        tracing::debug!(%error, "the SDK stays without bytecode");
     }
 }
 

@@ -1,6 +1,7 @@
 //! What every runtime needs of its node: where blobs and the SDK lie, whom to tell, and the one
 //! environment that a workload gets, the same in a process and in a container.
 
+use super::api::ApiSocket;
 use super::{Attempt, LaunchFailure, Progress, RuntimeEvents, adapters};
 use crate::attempt::secrets::{self, SecretSource};
 use crate::attempt::{socket, storage_failure};
@@ -51,6 +52,8 @@ pub struct NodeContext {
     pub mps: Option<Arc<Mps>>,
     /// Who knows secrets; absent: nobody that can be asked.
     pub secrets: Option<Arc<dyn SecretSource>>,
+    /// Leads containers of pipelines to the coordinators; absent: there are none.
+    pub api: Option<ApiSocket>,
 }
 
 /// Where a workload finds what is laid out for it, as it sees the paths.

@@ -460,6 +460,7 @@ impl Shared {
         let no_temporary = |error| storage_failure(&temporary, &error);
         std::fs::create_dir_all(&temporary).map_err(no_temporary)?;
         spec::make_user_packages(&temporary).map_err(no_temporary)?;
+        spec::introduce_pipeline(attempt, &self.context)?;
         let requirements = Requirements::of(attempt)?;
         if spec::has_real_devices(&attempt.assignment) {
             toolkit::check().await?;

@@ -5,6 +5,7 @@
 //! Architecture invariant: `start` is idempotent by name (the key), also across a restart of the agent.
 
 mod adapters;
+pub mod api;
 pub(crate) mod command;
 mod context;
 pub mod docker;

@@ -4,13 +4,13 @@ mod import;
 mod versions;
 
 use super::Outcome;
-use crate::client::{Client, escape};
+use crate::client::{Client, escape, with_query};
 use crate::failure::exit;
 use crate::global::Global;
 use crate::output::{Printer, amounts, views};
 use clap::Subcommand;
 use import::Import;
-use platform_proto::http::{FromBooks, ModelList, ModelView};
+use platform_proto::http::{FromBooks, Lineage, ModelList, ModelView};
 use versions::Two;
 
 /// `platform models`.
@@ -39,6 +39,15 @@ Packages come from a requirements.txt in the folder, if there is one.")]
     Diff(Two),
     /// Parameters, metrics and cost of the runs that registered two versions, side by side
     Compare(Two),
+    /// The data and code that made a version
+    Lineage {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Version [default: the one in production, else the newest]
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+    },
 }
 
 /// Runs one of its subcommands.
@@ -46,6 +55,9 @@ pub async fn run(global: &Global, printer: &Printer, verb: Models) -> Outcome {
     match verb {
         Models::List => list(&global.client()?, printer).await,
         Models::Show { name } => show(&global.client()?, printer, &name).await,
+        Models::Lineage { name, version } => {
+            lineage(&global.client()?, printer, &name, version).await
+        }
         Models::Import(args) => import::run(global, printer, args).await,
         Models::Diff(two) => versions::diff(&global.client()?, printer, two).await,
         Models::Compare(two) => versions::compare(&global.client()?, printer, two).await,
@@ -65,5 +77,13 @@ async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
     printer.result(&model, |paint| {
         views::model(&model, amounts::now_us(), paint)
     })?;
+    Ok(exit::DONE)
+}
+
+async fn lineage(client: &Client, printer: &Printer, name: &str, version: Option<u64>) -> Outcome {
+    let path = format!("/v1/models/{}/lineage", escape(name));
+    let query = [("version", version.map(|version| version.to_string()))];
+    let lineage: Lineage = client.get(&with_query(&path, &query)).await?;
+    printer.result(&lineage, |paint| views::lineage(&lineage, paint))?;
     Ok(exit::DONE)
 }

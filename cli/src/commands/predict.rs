@@ -1,4 +1,4 @@
-//! `platform predict`: asks a served model, as a program would.
+//! `platform predict`: asks a served model, as a program would. `platform label` tells it the true answers.
 
 use super::Outcome;
 use crate::client::{Client, escape};
@@ -34,6 +34,24 @@ pub struct Predict {
     pub version: Option<u64>,
 }
 
+/// `platform label`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  platform label churn '{\"rows\": [{\"age\": 25, \"spent\": 2.0}], \"labels\": [\"stays\"]}'
+  curl $URL/churn/labels -H \"Authorization: Bearer $TOKEN\" --data @labelled.json      the same, by HTTP")]
+pub struct Label {
+    /// Model
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// JSON with `rows` and their `labels`, or @FILE; `-` reads standard input
+    #[arg(value_name = "ROWS")]
+    pub rows: Rows,
+    /// Measure this version [default: whatever is in production]
+    #[arg(long, value_name = "N")]
+    pub version: Option<u64>,
+}
+
 /// Where the rows of a prediction come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rows {
@@ -57,10 +75,36 @@ impl From<&str> for Rows {
 
 /// Asks for predictions of these rows and prints the answer as it came.
 pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outcome {
+    let (route, rows) = match args.rows {
+        Some(rows) => ("", read(rows)?),
+        None => ("/example", Vec::new()),
+    };
+    ask(global, printer, &args.name, args.version, route, rows).await
+}
+
+/// Sends labelled rows, and prints the accuracy on them.
+pub async fn label(global: &Global, printer: &Printer, args: Label) -> Outcome {
+    ask(
+        global,
+        printer,
+        &args.name,
+        args.version,
+        "/labels",
+        read(args.rows)?,
+    )
+    .await
+}
+
+async fn ask(
+    global: &Global,
+    printer: &Printer,
+    name: &str,
+    version: Option<u64>,
+    route: &str,
+    rows: Vec<u8>,
+) -> Outcome {
     let endpoint = global.endpoint()?;
     let client = Client::new(endpoint.clone())?;
-    let (name, version) = (&args.name, args.version);
-    let rows = args.rows.map(read).transpose()?;
     let deployment: DeploymentView = client
         .get(&format!("/v1/deployments/{}", escape(name)))
         .await?;
@@ -88,10 +132,7 @@ pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outco
         url: base.to_owned(),
         ..endpoint
     })?;
-    let (path, rows) = match rows {
-        Some(rows) => (path.to_owned(), rows),
-        None => (format!("{path}/example"), Vec::new()),
-    };
+    let path = format!("{path}{route}");
     let answer: serde_json::Value = gateway
         .post_bytes(&path, "application/json", rows.into())
         .await?;

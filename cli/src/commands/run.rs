@@ -6,7 +6,8 @@ mod charged;
 mod command;
 mod dev;
 mod misplaced;
-mod prepare;
+mod pipeline;
+pub mod prepare;
 pub mod project;
 mod sweep;
 
@@ -35,8 +36,25 @@ pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
     submit(&global.client()?, printer, prepared).await
 }
 
-/// Packs, plans, uploads what is missing, submits, and watches.
-async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outcome {
+/// A packed folder, and a request that the platform would admit.
+pub struct Planned {
+    /// The request, as a dry run.
+    pub request: SubmitRequest,
+    /// The answer to it.
+    pub plan: SubmitResponse,
+    /// The folder.
+    pub package: Package,
+    /// Its size, and whether the platform has it.
+    pub upload: plan_output::Upload,
+    listing: Listing,
+}
+
+/// Packs the folder, completes the cost tags, and asks for the plan.
+pub async fn plan_with_package(
+    client: &Client,
+    printer: &Printer,
+    prepared: Prepared,
+) -> Result<Planned, Failure> {
     let Prepared {
         args,
         mut spec,
@@ -52,6 +70,7 @@ async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outco
     let (sweep, seed) = sweep.map_or((None, None), |(request, seed)| (Some(request), seed));
     let (listing, package) = pack_off_thread(listing).await?;
     spec.source_sha256 = Some(package.sha256.clone());
+    charged::of_pipeline(script.as_deref(), &mut spec).await;
     let stored = client.has_blob(&package.sha256).await?;
     let upload = plan_output::Upload {
         files: listing.files(),
@@ -79,7 +98,26 @@ async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outco
     let mut plan = planned.map_err(|refused| misplaced.explain(refused))?;
     plan.warnings.extend(misplaced.warning());
     plan.warnings.extend(listing.warnings.clone());
-    if args.dry_run {
+    Ok(Planned {
+        request,
+        plan,
+        package,
+        upload,
+        listing,
+    })
+}
+
+/// Plans, uploads what is missing, submits, and watches.
+async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outcome {
+    let (dry_run, detach) = (prepared.args.dry_run, prepared.args.detach);
+    let Planned {
+        mut request,
+        plan,
+        package,
+        upload,
+        listing,
+    } = plan_with_package(client, printer, prepared).await?;
+    if dry_run {
         printer.result(&plan, |paint| {
             plan_output::dry_run(&plan, Some(&upload), amounts::now_us(), paint)
         })?;
@@ -87,12 +125,12 @@ async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outco
         return Ok(exit::DONE);
     }
     printer.note(&plan_output::plan(&plan, Some(&upload), printer.err));
-    if !stored {
+    if !upload.stored {
         send(client, printer, package).await?;
     }
     request.dry_run = false;
     let submitted: SubmitResponse = client.change(Method::POST, "/v1/runs", &request).await?;
-    if args.detach {
+    if detach {
         return leave(printer, &submitted);
     }
     watch(client, printer, submitted, listing).await
@@ -178,7 +216,8 @@ async fn plan(
     Ok(plan)
 }
 
-async fn send(client: &Client, printer: &Printer, package: Package) -> Result<(), Failure> {
+/// Uploads a packed folder.
+pub async fn send(client: &Client, printer: &Printer, package: Package) -> Result<(), Failure> {
     let bar = printer.byte_bar(package.packed_bytes, "sending the folder");
     let moving = bar.clone();
     let payload = Payload::File {

@@ -180,6 +180,7 @@ pub async fn list(client: &Client, printer: &Printer, args: List) -> Outcome {
     if let Some(notice) = &list.notice {
         printer.note(notice);
     }
+    super::alerts::mention(client, printer).await;
     Ok(exit::DONE)
 }
 

@@ -58,10 +58,12 @@ impl Paint {
 /// Number of the ANSI colour of a state: green is well, cyan runs, yellow waits, red has failed.
 pub fn state_colour(state: &str) -> Option<u8> {
     match state {
-        "succeeded" | "finished" | "ready" => Some(2),
+        "succeeded" | "finished" | "ready" | "cached" => Some(2),
         "running" => Some(6),
         "failed" | "lost" | "fix" => Some(1),
-        "held" | "queued" | "unfit" | "cordoned" | "draining" | "stopping" | "lacks" => Some(3),
+        "held" | "queued" | "unfit" | "cordoned" | "draining" | "stopping" | "lacks" | "paused" => {
+            Some(3)
+        }
         _ => None,
     }
 }

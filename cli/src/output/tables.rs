@@ -163,6 +163,14 @@ pub fn csv_cell(text: &str) -> String {
     }
 }
 
+/// Text that stays text in HTML and SVG.
+pub fn markup(text: &str) -> String {
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&quot;")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

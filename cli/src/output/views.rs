@@ -11,8 +11,10 @@ mod found;
 mod idle;
 mod nodes;
 mod outlook;
+mod pipelines;
 mod platform;
 mod pool;
+mod schedules;
 mod tenants;
 mod unsent;
 
@@ -25,8 +27,10 @@ pub use found::{fields_in, found};
 pub use idle::justified;
 pub use nodes::*;
 pub use outlook::*;
+pub use pipelines::*;
 pub use platform::*;
 pub use pool::pools_asked;
+pub use schedules::*;
 pub use tenants::*;
 pub use unsent::unsent;
 

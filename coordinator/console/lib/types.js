@@ -2,6 +2,7 @@
 
 /**
  * @typedef {{message: string, code?: string, hint?: string, allowed?: string}} ErrorBody
+ * @typedef {{kind: string, tenant: string, subject: string, owner: string, message: string, hint: string}} Alert
  * @typedef {{user: string, tenant: string, role: string, currency: string, server_version: string,
  *   simulated: boolean}} Whoami
  * @typedef {{device: string, index: number, memory_mib: number, model: string, share_milli: number}} Grant

@@ -10,7 +10,7 @@ import { Empty, Loading, Page, Problem, Time } from "../parts/basics.js";
 import { Icon } from "../parts/icons.js";
 import { Queue } from "../parts/queue.js";
 
-/** @import { NodeView, RunView } from "../lib/types.js" */
+/** @import { Alert, NodeView, RunView } from "../lib/types.js" */
 
 /** Above this number of nodes, names would need more room than the devices. */
 const MOST_NAMED = 60;
@@ -66,18 +66,19 @@ function Devices({ nodes, runs }) {
 
 export default function Now() {
   const { value, error } = useLive(async (signal) => {
-    const [nodes, running, queued] = await Promise.all([
+    const [nodes, running, queued, alerts] = await Promise.all([
       get("nodes", {}, signal), get("runs", { state: "running", limit: 1000 }, signal), get("runs", { state: "queued", limit: 50 }, signal),
+      get("alerts", {}, signal),
     ]);
-    return { nodes: /** @type {NodeView[]} */ (nodes.nodes), running: /** @type {RunView[]} */ (running.runs), queued };
+    return { nodes: /** @type {NodeView[]} */ (nodes.nodes), running: /** @type {RunView[]} */ (running.runs), queued, alerts: /** @type {Alert[]} */ (alerts.alerts) };
   }, []);
   if (!value) return html`<${Page} title="Now"><${Loading} error=${error} /><//>`;
-  const { nodes, running, queued } = value;
+  const { nodes, running, queued, alerts } = value;
   const devices = nodes.flatMap((node) => node.devices.map((device) => condition(node, device)));
   const count = (/** @type {string} */ state) => devices.filter((each) => each === state).length;
   const wrong = troubles(nodes);
   const idle = running.filter((run) => run.idle);
-  const more = Math.max(0, wrong.length - MOST_TROUBLES) + Math.max(0, idle.length - MOST_TROUBLES);
+  const more = [wrong, idle, alerts].reduce((sum, all) => sum + Math.max(0, all.length - MOST_TROUBLES), 0);
   const fact = (/** @type {string} */ name, /** @type {number} */ number, kind = "") => html`<div><dt>${name}</dt><dd class=${number ? kind : "muted"}>${number.toLocaleString()}</dd></div>`;
   return html`<${Page} title="Now">
     <${Problem} error=${error} />
@@ -85,8 +86,9 @@ export default function Now() {
       ${fact("GPUs in use", count("busy") + count("idle"))}${fact("Free", count("free"))}${fact("Idle, yet paid for", count("idle"), "warn")}
       ${fact("Ill", count("ill"), "bad")}${fact("Runs", running.length)}${fact("Waiting", queued.runs.length)}
     </dl>
-    ${(wrong.length > 0 || idle.length > 0) && html`<section><h2>What is wrong</h2><ul class="troubles">
+    ${wrong.length + idle.length + alerts.length > 0 && html`<section><h2>What is wrong</h2><ul class="troubles">
       ${wrong.slice(0, MOST_TROUBLES).map((one) => html`<li><span class=${one.grave ? "bad" : "warn"}><${Icon} name="alert" /></span><a href="#/now/${one.node}">${one.node}</a><span class="grow">${one.what}</span>${one.sinceUs && html`<${Time} us=${one.sinceUs} />`}</li>`)}
+      ${alerts.slice(0, MOST_TROUBLES).map((alert) => html`<li><span class="warn"><${Icon} name="alert" /></span>${alert.kind === "schedule" ? html`<span>${alert.owner}</span>` : html`<a href="#/models/${alert.subject}">${alert.subject}</a>`}<span class="grow">${alert.message}</span></li>`)}
       ${idle.slice(0, MOST_TROUBLES).map((run) => html`<li><span class="warn"><${Icon} name="alert" /></span><a href="#/runs/${run.id}">${run.id}</a><span class="grow">${run.user} holds GPUs that do nothing</span><${Time} us=${run.idle?.since_us} /></li>`)}
       ${more > 0 && html`<li class="muted">and ${more} more</li>`}
     </ul></section>`}

@@ -16,13 +16,17 @@ use bytes::Bytes;
 use coordinator_core::model::{Role, TenantName};
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
+use platform_proto::http::{ArtifactView, FileList};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
 /// Largest blob that may be stored: a model's weights, not a disk image of everything.
 pub const LARGEST_BLOB_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
-fn check_address(sha256: &str) -> Result<(), ApiError> {
+/// Largest list of files, and largest requirements file, that the server writes for a run.
+const MOST_LIST_BYTES: u64 = 16 * 1024 * 1024;
+
+pub fn check_address(sha256: &str) -> Result<(), ApiError> {
     if coordinator_tracking::is_sha256(sha256) {
         Ok(())
     } else {
@@ -37,6 +41,13 @@ fn check_address(sha256: &str) -> Result<(), ApiError> {
 pub fn address(bytes: &[u8]) -> String {
     let digest = Sha256::digest(bytes);
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A list of files, as nodes read it.
+pub fn list_of(files: Vec<ArtifactView>) -> Bytes {
+    serde_json::to_vec(&FileList { files })
+        .map(Bytes::from)
+        .unwrap_or_default()
 }
 
 /// GET and HEAD /v1/blobs/{sha256}. The error for a blob that the caller may not read is the same as for one that does
@@ -94,6 +105,16 @@ pub async fn put(
 }
 
 impl App {
+    /// Stores what the server has written for a run, and returns its address.
+    pub(super) async fn store_small(&self, bytes: &Bytes) -> Result<String, BlobError> {
+        let sha256 = address(bytes);
+        if !self.blobs.exists(&sha256).await? {
+            let bytes = futures::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
+            self.blobs.put(&sha256, bytes, MOST_LIST_BYTES).await?;
+        }
+        Ok(sha256)
+    }
+
     /// Records that a tenant has uploaded a blob. The record is a blob itself, with content that only coordinators can
     /// create, so that it is replicated and backed up like the others.
     async fn note_upload(&self, tenant: &TenantName, sha256: &str) -> Result<(), BlobError> {

@@ -258,7 +258,8 @@ fn attempt_state(attempt: &Attempt) -> &'static str {
     }
 }
 
-fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
+/// What its node is preparing, why a run waits, or how it ended.
+pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
     match &run.phase {
         RunPhase::Queued if state.is_held(run) => run.held_words(now_us),
         RunPhase::Held => Some(match (&run.element, run.spec.after.as_slice()) {

@@ -2,7 +2,7 @@
 //! of the model, never from the client.
 
 use super::auth::{Call, Identity, Owned};
-use super::blobs::address;
+use super::blobs::{address, list_of};
 use super::convert_deployments::{
     approval_view, deployment_view, overrides_from_http, planned_view,
 };
@@ -14,8 +14,8 @@ use axum::Json;
 use axum::extract::{Path, Query};
 use bytes::Bytes;
 use coordinator_core::model::{
-    DeployRequest, Deployment, Goal, MEASURED_LEVEL, MODEL_FOLDER, ModelName, PoolName,
-    REQUIREMENTS_FILE, Role, Run, TenantName,
+    DeployRequest, Deployment, Goal, MEASURED_LEVEL, MODEL_FOLDER, ModelName, PIPELINE_TAG,
+    PoolName, REQUIREMENTS_FILE, Role, Run, STEP_TAG, TenantName,
 };
 use coordinator_core::policy::scores::judged_by;
 use coordinator_core::policy::serving::least_accuracy;
@@ -24,7 +24,7 @@ use coordinator_core::state::{Command, State as Replicated, unknown_deployment};
 use coordinator_tracking::{ModelVersion, RegisteredModel, TrackedRun};
 use platform_proto::http::{
     ApprovalList, ArtifactView, ConsentRequest, DeploymentChange, DeploymentList,
-    DeploymentRequest, DeploymentView, FileList, FromBooks, TrafficHistory, TrafficMinute,
+    DeploymentRequest, DeploymentView, FromBooks, TrafficHistory, TrafficMinute,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -37,8 +37,6 @@ const SERVING_REQUIREMENTS: [&str; 4] = [
     "starlette>=0.27,<2",
     "uvicorn>=0.22,<1",
 ];
-/// Largest list of files, and largest requirements file, of a model.
-const MOST_LIST_BYTES: u64 = 16 * 1024 * 1024;
 const HOUR_US: u64 = 3_600 * 1_000_000;
 /// A day of minutes for one version.
 const MOST_MINUTES: u32 = 1_440;
@@ -82,7 +80,11 @@ fn require_own(
             users_tenant: home.as_ref().unwrap_or(&deployment.tenant),
             tenant: &deployment.tenant,
         };
-        identity.require_own(state, &owned)
+        // A schedule that was taken over goes on replacing what it deployed for its former owner.
+        match identity.run() {
+            Some(run) if state.succeeds(run, owned.user, owned.users_tenant) => Ok(()),
+            _ => identity.require_own(state, &owned),
+        }
     })
 }
 
@@ -213,7 +215,7 @@ pub async fn deploy(
     identity.require(Role::Member)?;
     let dry_run = request.dry_run;
     let model = ModelName::new(&request.model)?;
-    let (registered, version) = find(&app, &request).await?;
+    let (registered, version) = find(&app, &request.model, request.version).await?;
     let trained = app.tracking.run(&version.run).await?;
     let tenant = owner(&app, &identity, &registered, trained.as_ref())?;
     let files = Files::of(&version);
@@ -254,18 +256,19 @@ pub async fn deploy(
     view(&app, &identity, model.as_str()).map(Json)
 }
 
-async fn find(
+/// A registered model and one of its versions: the newest, unless one is named.
+pub async fn find(
     app: &App,
-    request: &DeploymentRequest,
+    name: &str,
+    version: Option<u64>,
 ) -> Result<(RegisteredModel, ModelVersion), ApiError> {
-    let name = &request.model;
     let Some(registered) = app.tracking.model(name).await? else {
         let unknown = ApiError::not_found(format!("model {name:?} is not registered")).hint(
             "register it where you train: run.register_model(model, NAME); see what is with: platform models list",
         );
         return Err(app.not_in_books(unknown).await);
     };
-    let found = match request.version {
+    let found = match version {
         None => registered.versions.last(),
         Some(version) => registered
             .versions
@@ -274,18 +277,17 @@ async fn find(
     };
     let Some(version) = found.cloned() else {
         let newest = registered.versions.last().map_or(0, |one| one.version);
-        return Err(ApiError::not_found(format!(
-            "{name} has no version {}",
-            request.version.unwrap_or(0)
-        ))
-        .allowed(format!("1 to {newest}"))
-        .hint(format!("see them with: platform models show {name}")));
+        return Err(
+            ApiError::not_found(format!("{name} has no version {}", version.unwrap_or(0)))
+                .allowed(format!("1 to {newest}"))
+                .hint(format!("see them with: platform models show {name}")),
+        );
     };
     Ok((registered, version))
 }
 
 /// The tenant that serves a model: the one that has registered it.
-fn owner(
+pub fn owner(
     app: &App,
     identity: &Identity,
     registered: &RegisteredModel,
@@ -328,7 +330,13 @@ fn complete(
         let threshold = threshold.unwrap_or_else(|| least_accuracy(&state.policy().serving));
         let run = tracking::platform_run(&version.run).and_then(|id| state.runs().get(&id));
         let charged = |run: &Run| (run.spec.source_sha256.clone(), run.spec.tags.clone());
-        let known = run.map(charged).unwrap_or_default();
+        let mut known = run.map(charged).unwrap_or_default();
+        if run.is_some_and(|run| state.pipelines().steps.contains_key(&run.id)) {
+            // Serving is no part of what a pipeline or its step costs.
+            known
+                .1
+                .retain(|key, _| key != PIPELINE_TAG && key != STEP_TAG);
+        }
         // Trained outside the platform: copy only the required cost tags from the tracked run.
         let required = state.policy().required_tags.keys();
         let told = trained.map(|run| &run.summary.tags);
@@ -373,7 +381,6 @@ fn complete(
 /// Files of a replica: the model, and the requirements of its environment.
 struct Files {
     requirements: Bytes,
-    requirements_sha256: String,
     list: Bytes,
     list_sha256: String,
 }
@@ -381,7 +388,6 @@ struct Files {
 impl Files {
     fn of(version: &ModelVersion) -> Self {
         let requirements = Bytes::from(requirements(&version.manifest));
-        let requirements_sha256 = address(&requirements);
         let mut files: Vec<ArtifactView> = version
             .files
             .iter()
@@ -393,30 +399,20 @@ impl Files {
             .collect();
         files.push(ArtifactView {
             path: REQUIREMENTS_FILE.to_owned(),
-            sha256: requirements_sha256.clone(),
+            sha256: address(&requirements),
             size_bytes: requirements.len() as u64,
         });
-        let list = serde_json::to_vec(&FileList { files })
-            .map(Bytes::from)
-            .unwrap_or_default();
+        let list = list_of(files);
         Self {
             list_sha256: address(&list),
             requirements,
-            requirements_sha256,
             list,
         }
     }
 
     async fn store(&self, app: &App) -> Result<(), ApiError> {
-        for (sha256, bytes) in [
-            (&self.requirements_sha256, &self.requirements),
-            (&self.list_sha256, &self.list),
-        ] {
-            if !app.blobs.exists(sha256).await? {
-                let bytes = futures::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
-                app.blobs.put(sha256, bytes, MOST_LIST_BYTES).await?;
-            }
-        }
+        app.store_small(&self.requirements).await?;
+        app.store_small(&self.list).await?;
         Ok(())
     }
 }

@@ -23,6 +23,13 @@ impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
 }
 
 impl IdempotencyKey {
+    /// The error for a key whose first answer is that of another operation.
+    pub fn reused() -> ApiError {
+        let message = "this idempotency key was used for another call";
+        ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
+            .hint("use a fresh key for each call")
+    }
+
     /// The key, if the client sent a valid one or none.
     pub fn checked(&self) -> Result<Option<String>, ApiError> {
         let Some(value) = &self.0 else {

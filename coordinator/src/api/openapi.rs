@@ -163,7 +163,7 @@ fn described(operation: &Operation, types: Types<'_>) -> Value {
 fn role(access: Access) -> Option<Role> {
     match access {
         Access::Anyone(role) | Access::Tenant(role) => Some(role),
-        Access::Owner => Some(Role::Member),
+        Access::Owner | Access::OwnRun => Some(Role::Member),
         Access::User => Some(Role::Viewer),
         Access::Gateways => Some(Role::Gateway),
         Access::Certified | Access::Open => None,
@@ -185,6 +185,7 @@ fn access(access: Access) -> String {
         Access::Tenant(role) => format!("`{}` of the tenant", role.as_str()),
         Access::Owner => "its user, or `tenant-admin` of the tenant".to_owned(),
         Access::User => "its user, or `platform-admin`".to_owned(),
+        Access::OwnRun => "the run itself, with its token".to_owned(),
         Access::Gateways => "gateways".to_owned(),
         Access::Certified => "coordinators and agents, with their certificate".to_owned(),
         Access::Open => "everybody, without a token".to_owned(),
@@ -215,6 +216,8 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "model" => "Name of the model.",
         "version" => "Version of the model.",
         "change" => return ("What to do.", super::deployments::CHANGES.to_vec()),
+        "schedule" => "Name of the schedule.",
+        "action" => return ("What to do.", super::schedules::ACTIONS.to_vec()),
         "node" => "Name of the node.",
         "tenant" => "Name of the tenant.",
         "exception" => {

@@ -1,12 +1,12 @@
 //! Every operation of the API. Users read the comments here in the API's description and in docs/reference/http.md:
 //! the first line is the summary.
 
-use super::routing::Access::{Anyone, Certified, Gateways, Open, Owner, Tenant, User};
+use super::routing::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User};
 use super::routing::{Describe, Operation, Routes, routes};
 use super::{
     adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, health,
-    history, invitations, logs, nodes, openapi, passing_on, prometheus, runs, secrets, sessions,
-    settings, tokens, tracking, watch,
+    history, invitations, logs, nodes, openapi, passing_on, pipelines, prometheus, runs, schedules,
+    secrets, sessions, settings, tokens, tracking, watch,
 };
 use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 
@@ -55,6 +55,37 @@ pub fn with_token() -> Routes {
         list_models = GET "/v1/models", Anyone(Viewer) => tracking::models;
         /// Show a registered model with its versions
         show_model = GET "/v1/models/{model}", Anyone(Viewer) => tracking::model;
+
+        "Pipelines and schedules":
+        /// List runs of pipelines, newest first
+        list_pipelines = GET "/v1/pipelines", Anyone(Viewer) => pipelines::list;
+        /// Show a run of a pipeline with its steps
+        show_pipeline = GET "/v1/pipelines/{run}", Tenant(Viewer) => pipelines::show;
+        /// Get the run of a step
+        /// It is a run of the tenant with the same key that has succeeded or is under way, or else a new one. Steps that
+        /// no other pipeline waits for are cancelled when the pipeline's run ends.
+        submit_step = POST "/v1/pipelines/{run}/steps", OwnRun => pipelines::submit_step;
+        /// Wait for the end of steps
+        /// The response waits up to 10 seconds for the first of them.
+        wait_for_steps = GET "/v1/pipelines/{run}/ended", Tenant(Viewer) => pipelines::ended;
+        /// Record what became of a model that the pipeline deployed
+        decide_model = POST "/v1/pipelines/{run}/decisions", OwnRun => pipelines::decide;
+        /// Show the data and code that made a version of a model
+        show_lineage = GET "/v1/models/{model}/lineage", Tenant(Viewer) => pipelines::lineage;
+        /// List schedules
+        list_schedules = GET "/v1/schedules", Anyone(Viewer) => schedules::list;
+        /// Show a schedule
+        show_schedule = GET "/v1/schedules/{schedule}", Tenant(Viewer) => schedules::show;
+        /// Create a schedule, or replace its run and triggers
+        /// The caller becomes its owner, and a pause ends.
+        set_schedule = PUT "/v1/schedules/{schedule}", Owner => schedules::set;
+        /// Pause, resume, start or take over a schedule
+        /// Only administrators of the tenant can take one over.
+        change_schedule = POST "/v1/schedules/{schedule}/{action}", Owner => schedules::change;
+        /// Remove a schedule
+        remove_schedule = DELETE "/v1/schedules/{schedule}", Owner => schedules::remove;
+        /// List alerts: models in production that drift or have lost accuracy, and schedules that have paused themselves
+        list_alerts = GET "/v1/alerts", Anyone(Viewer) => schedules::alerts;
 
         "Deployments":
         /// List deployments

@@ -19,6 +19,8 @@ pub enum Access {
     Owner,
     /// Who made the thing alone.
     User,
+    /// The run itself, by the token that the platform gave it.
+    OwnRun,
     /// Gateways alone.
     Gateways,
     /// Coordinators and agents, by their certificate.

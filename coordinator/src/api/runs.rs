@@ -18,7 +18,8 @@ use coordinator_core::scheduler::{self, Tier};
 use coordinator_core::state::commands;
 use coordinator_core::state::{Command, Event, State as Replicated};
 use platform_proto::http::{
-    CancelRequest, Explanation, JustifyRequest, RunList, RunView, SubmitRequest, SubmitResponse,
+    CancelRequest, Explanation, JustifyRequest, RunList, RunSpec, RunView, SubmitRequest,
+    SubmitResponse,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -50,37 +51,76 @@ pub fn visible<'a>(
         })
 }
 
+/// Checks the size of a page.
+pub fn page_size(asked: Option<usize>) -> Result<usize, ApiError> {
+    let limit = asked.unwrap_or(DEFAULT_PAGE);
+    if limit == 0 || limit > LARGEST_PAGE {
+        return Err(ApiError::invalid(format!("limit {limit} is out of range"))
+            .allowed(format!("1 to {LARGEST_PAGE}")));
+    }
+    Ok(limit)
+}
+
+impl App {
+    /// Reads a specification, if the caller may submit it.
+    pub(super) fn asked_spec(
+        &self,
+        identity: &Identity,
+        spec: RunSpec,
+    ) -> Result<WorkloadSpec, ApiError> {
+        identity.require(Role::Member)?;
+        let spec = convert::spec_from_http(spec)?;
+        // The policy's default image applies to runs that name none, so they are in a container, too.
+        if self
+            .driver
+            .read(|state| state.policy().default_image.is_some())
+        {
+            convert::check_loader(&spec.environment)?;
+        }
+        if spec
+            .tenant
+            .as_ref()
+            .is_some_and(|tenant| *tenant != identity.tenant)
+        {
+            identity.require(Role::PlatformAdmin)?;
+        }
+        Ok(spec)
+    }
+
+    /// Refuses a specification whose package the caller has not uploaded.
+    pub(super) async fn require_package(
+        &self,
+        identity: &Identity,
+        spec: &WorkloadSpec,
+    ) -> Result<(), ApiError> {
+        match &spec.source_sha256 {
+            Some(sha256) if !self.may_submit(identity, sha256).await? => {
+                let message = format!("the package {sha256} is not stored");
+                Err(
+                    ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
+                        .hint(format!("store it first: PUT /v1/blobs/{sha256}")),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 /// POST /v1/runs.
 pub async fn submit(
     Call { app, identity }: Call,
     key: IdempotencyKey,
     Json(request): Json<SubmitRequest>,
 ) -> Result<Json<SubmitResponse>, ApiError> {
-    identity.require(Role::Member)?;
-    let mut spec = convert::spec_from_http(request.spec)?;
+    let mut spec = app.asked_spec(&identity, request.spec)?;
     spec.precedes_nodes =
         app.supports(FIRST_NODE_LEVEL) && app.driver.read(|state| state.nodes().is_empty());
-    // The policy's default image applies to runs that name none, so they are in a container, too.
-    let gives_image = |state: &Replicated| state.policy().default_image.is_some();
-    if app.driver.read(gives_image) {
-        convert::check_loader(&spec.environment)?;
-    }
     let array = convert_arrays::array_request(request.array.as_deref(), request.sweep)?;
-    if let Some(tenant) = &spec.tenant
-        && *tenant != identity.tenant
-    {
-        identity.require(Role::PlatformAdmin)?;
-    }
     if request.dry_run {
         let plan = plan(&app, &identity, spec, array.as_ref(), request.outlook);
         return plan.await.map(Json);
     }
-    if let Some(sha256) = &spec.source_sha256
-        && !app.may_submit(&identity, sha256).await?
-    {
-        return Err(conflict(format!("the package {sha256} is not stored"))
-            .hint(format!("store it first: PUT /v1/blobs/{sha256}")));
-    }
+    app.require_package(&identity, &spec).await?;
     let (spec, role) = (Box::new(spec), Some(identity.role));
     let (tenant, user) = (identity.tenant.clone(), identity.user.clone());
     let command = match array.clone() {
@@ -109,10 +149,7 @@ pub async fn submit(
         }
         _ => None,
     });
-    let (submitted, warnings) = submitted.ok_or_else(|| {
-        conflict("this idempotency key was used for another call")
-            .hint("use a fresh key for each call")
-    })?;
+    let (submitted, warnings) = submitted.ok_or_else(IdempotencyKey::reused)?;
     tracing::debug!(%submitted, user = %identity.user, "submitted");
     app.driver.read(|state| {
         let (id, made) = match submitted {
@@ -131,10 +168,6 @@ pub async fn submit(
             ..described(state, &identity, &run.tenant, &run.spec)
         }))
     })
-}
-
-fn conflict(message: impl Into<String>) -> ApiError {
-    ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
 }
 
 /// What a dry run answers.
@@ -257,11 +290,7 @@ pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<ListQuery>,
 ) -> Result<Json<RunList>, ApiError> {
-    let limit = query.limit.unwrap_or(DEFAULT_PAGE);
-    if limit == 0 || limit > LARGEST_PAGE {
-        return Err(ApiError::invalid(format!("limit {limit} is out of range"))
-            .allowed(format!("1 to {LARGEST_PAGE}")));
-    }
+    let limit = page_size(query.limit)?;
     let before = query.before.as_deref().map(run_id).transpose()?;
     let before = before.unwrap_or(RunId(u64::MAX));
     let array = query.array.as_deref().map(arrays::array_id).transpose()?;

@@ -1,14 +1,14 @@
 //! What only a leader does: plan, tell agents, renew and expire leases, evict, export, let time pass,
-//! watch for devices that idle, let coordinators in and out.
+//! watch for devices that idle, start scheduled runs, let coordinators in and out.
 //!
 //! Each is a loop of its own that reads the state, proposes, and holds nothing that another leader
 //! would miss.
 
+mod alerts;
 mod autoscaling;
 mod clock;
 pub mod decisions;
 pub mod dispatch;
-mod drift;
 mod exporter;
 mod idle;
 pub mod leases;
@@ -17,6 +17,7 @@ pub mod membership;
 mod planner;
 mod rollouts;
 mod rules;
+mod schedules;
 mod served;
 
 use crate::driver::DriverHandle;
@@ -125,11 +126,16 @@ fn start(
     ));
     loops.spawn(until(
         shutdown.clone(),
-        drift::run(driver.clone(), tracking.clone()),
+        alerts::run(driver.clone(), tracking.clone()),
     ));
     loops.spawn(until(
         shutdown.clone(),
         measures::run(driver.clone(), tracking.clone()),
+    ));
+    loops.spawn(until(shutdown.clone(), schedules::run(driver.clone())));
+    loops.spawn(until(
+        shutdown.clone(),
+        schedules::collect_checks(driver.clone(), tracking.clone()),
     ));
     loops
 }

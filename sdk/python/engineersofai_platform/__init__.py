@@ -22,16 +22,20 @@ __all__ = [
     "PlatformError",
     "RecordedRun",
     "RecordedRuns",
+    "Result",
     "Run",
+    "StepFailed",
     "__version__",
     "autolog",
     "current_run",
     "deploy",
     "load_model",
     "model",
+    "pipeline",
     "run",
     "runs",
     "secret",
+    "step",
     "sweep",
     "sweep_parameters",
     "training_run",
@@ -49,6 +53,8 @@ if TYPE_CHECKING:
     from ._secrets import secret
     from ._starting import training_run
     from ._sweeps import sweep, sweep_parameters
+    from .pipelines.declaring import pipeline, step
+    from .pipelines.results import Result, StepFailed
 else:
     _WHERE = {
         "_autolog": ("autolog",),
@@ -61,6 +67,8 @@ else:
         "_secrets": ("secret",),
         "_starting": ("training_run",),
         "_sweeps": ("sweep", "sweep_parameters"),
+        "pipelines.declaring": ("pipeline", "step"),
+        "pipelines.results": ("Result", "StepFailed"),
     }
 
     def __getattr__(name):

@@ -83,7 +83,7 @@ class Code:
             tree = _parsed(path)
         else:
             tree = ast.parse(_cells(main))
-        for statement in _needed(tree, name, self.script_names):
+        for statement in needed(tree, name, self.script_names):
             for imported in _imports(statement, main):
                 self._add_module(imported)
 
@@ -200,7 +200,7 @@ def _imports(tree: ast.AST, module: ModuleType) -> Iterator[str]:
             yield from (f"{base}.{alias.name}" for alias in node.names)
 
 
-def _needed(tree: ast.Module, name: str, names: set[str]) -> Iterator[ast.stmt]:
+def needed(tree: ast.Module, name: str, names: set[str]) -> Iterator[ast.stmt]:
     """Statements of a script by which a name of it is defined, and all names that those use; adds to `names`."""
     statements: dict[str, list[ast.stmt]] = {}
     for statement in tree.body:
@@ -212,7 +212,7 @@ def _needed(tree: ast.Module, name: str, names: set[str]) -> Iterator[ast.stmt]:
             names.add(one)
             for statement in statements[one]:
                 yield statement
-                waiting += _used(statement)
+                waiting += used(statement)
 
 
 def bound(statement: ast.stmt) -> Iterator[str]:
@@ -225,20 +225,20 @@ def bound(statement: ast.stmt) -> Iterator[str]:
         for node in ast.walk(statement):
             if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
                 yield node.id
-    elif isinstance(statement, (ast.If, ast.Try)) and "__name__" not in _used(statement):
+    elif isinstance(statement, (ast.If, ast.Try)) and "__name__" not in used(statement):
         parts = [statement.body, statement.orelse]
         if isinstance(statement, ast.Try):
             parts += [handler.body for handler in statement.handlers]
         yield from (one for part in parts for inner in part for one in bound(inner))
 
 
-def _used(statement: ast.stmt) -> list[str]:
+def used(statement: ast.stmt) -> list[str]:
     """Global names that a statement uses, those of its functions too."""
     tables = [symtable.symtable(ast.unparse(statement), "script", "exec")]
-    used = []
+    names = []
     for table in tables:
         tables += table.get_children()
         for symbol in table.get_symbols():
             if symbol.is_referenced() and (symbol.is_global() or table is tables[0]):
-                used.append(symbol.get_name())
-    return used
+                names.append(symbol.get_name())
+    return names

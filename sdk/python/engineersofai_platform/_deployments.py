@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from . import _process
 from ._asking import Unanswered, ask
 from ._errors import PlatformError
 
@@ -48,6 +49,8 @@ class Deployment:
         """
         import time
 
+        if self.state == "skipped":
+            return self
         until = time.monotonic() + seconds
         while not self._release["settled"]:
             if time.monotonic() >= until:
@@ -79,6 +82,12 @@ def _release(view: dict[str, Any], version: Optional[int]) -> dict[str, Any]:
     return next((release for release in releases if version in (None, release["version"])), releases[0])
 
 
+def not_released(asked: dict[str, Any], state: str, why: str) -> Deployment:
+    """What a pipeline gets for a version that has no release."""
+    release = {"version": asked.get("version", 0), "state": state, "detail": why, "goal": None}
+    return Deployment({"model": asked["model"], "releases": [{**release, "settled": True, "paused": False}]}, None)
+
+
 def deploy(
     model: Union[str, ModelVersion],
     *,
@@ -98,10 +107,12 @@ def deploy(
     Without `version` the newest is served. `overrides` leaves defaults, for a `reason` that a colleague would accept:
     `replicas`, `gpus`, `cpu_milli`, `memory_mib`, and `metric` such as `"rmse<=3.5"`. Raises PlatformError with what
     the platform said when it refused.
+
+    In a pipeline it waits for the decision. A version that does not pass is no error there: `state` and `detail` tell.
     """
     if not isinstance(model, str):
         version = model.wait(VERSION_SECONDS) if version is None else version
-        if version is None:
+        if version is None and _process.pipeline is None:
             raise PlatformError(f"model {model.name!r} has no version yet: its run has not reached the platform")
         model = model.name
     asked: dict[str, Any] = {
@@ -115,4 +126,7 @@ def deploy(
     for key, value in (("version", version), ("pool", pool), ("reason", reason)):
         if value is not None:
             asked[key] = value
+    if _process.pipeline is not None:
+        decided: Deployment = _process.pipeline.deploy(asked)
+        return decided
     return Deployment(ask("POST", "/v1/deployments", asked), version)

@@ -61,7 +61,7 @@ def fetch(asking: Asking, file: Artifact, folder: str) -> str:
                         raise
                     continue
                 writer.flush()
-                if _sha256(temporary) == file.sha256:
+                if sha256_of(temporary) == file.sha256:
                     break
                 if left == 0:
                     raise PlatformError(f"{file.path} arrived damaged {TRIES} times; nothing of it was kept")
@@ -74,7 +74,8 @@ def fetch(asking: Asking, file: Artifact, folder: str) -> str:
             os.unlink(temporary)
 
 
-def _sha256(path: str) -> str:
+def sha256_of(path: str) -> str:
+    """Of a file."""
     digest = hashlib.sha256()
     with open(path, "rb") as file:
         for block in iter(lambda: file.read(1024 * 1024), b""):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import http.client
 import os
+import socket
 import ssl
 from urllib.parse import quote, urlsplit
 
@@ -87,6 +88,7 @@ class Client:
         self._prefix = self._addresses[0][3]
         self._authority = server.authority
         self._token = server.token
+        self._socket = server.socket
         self._connection: Optional[http.client.HTTPConnection] = None
 
     def _connect(self) -> http.client.HTTPConnection:
@@ -100,7 +102,10 @@ class Client:
             else:
                 connection = http.client.HTTPConnection(host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024)
             try:
-                connection.connect()
+                if self._socket is None:
+                    connection.connect()
+                else:
+                    connection.sock = self._through_agent(self._socket, secure)
             except OSError as error:
                 failure = error
                 self._addresses.remove(address)
@@ -109,6 +114,21 @@ class Client:
             connection.sock.settimeout(self._answer_seconds)
             return connection
         raise failure or OSError("no address to connect to")
+
+    def _through_agent(self, path: str, secure: bool) -> socket.socket:
+        way = socket.socket(socket.AF_UNIX)
+        try:
+            way.settimeout(CONNECT_SECONDS)
+            way.connect(path)
+            return _trust(self._authority).wrap_socket(way, server_hostname=SERVER_NAME) if secure else way
+        except OSError:
+            way.close()
+            raise
+
+    def try_another(self) -> None:
+        """Begins with the next coordinator: this one may take connections and yet be cut off from the others."""
+        self.close()
+        self._addresses.append(self._addresses.pop(0))
 
     def close(self) -> None:
         """Ends the connection."""
@@ -124,15 +144,17 @@ class Client:
         length: Optional[int] = None,
         kind: str = "application/json",
         into: Optional[BinaryIO] = None,
+        key: Optional[str] = None,
     ) -> tuple[int, bytes]:
         """Status and body of an answer; raises Unreachable where there is none. The body of a good one goes
-        `into` a file where one is given, because it may not fit into memory."""
+        `into` a file where one is given, because it may not fit into memory. Calls with the same `key` make
+        their change once."""
         headers = {"Accept": "application/json"}
         if self._token:
             headers["Authorization"] = "Bearer " + self._token
         if method not in ("GET", "HEAD"):
             headers["Content-Type"] = kind
-            headers["Idempotency-Key"] = os.urandom(16).hex()
+            headers["Idempotency-Key"] = key or os.urandom(16).hex()
             headers["Content-Length"] = str(len(body) if isinstance(body, bytes) else length or 0)
         while True:
             reused = connected = self._connection is not None
@@ -169,9 +191,10 @@ class Client:
         body: Union[bytes, BinaryIO, None] = None,
         length: Optional[int] = None,
         kind: str = "application/json",
+        key: Optional[str] = None,
     ) -> dict[str, object]:
         """The JSON object of a good answer; raises Refused or Unreachable for the others."""
-        status, content = self.call(method, path, body, length, kind)
+        status, content = self.call(method, path, body, length, kind, key=key)
         answer = _object(content)
         if 200 <= status < 300:
             return answer

@@ -3,21 +3,36 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import os
 import sys
 import threading
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Optional
+    from collections.abc import Iterator
+    from typing import Any, Optional
 
     from ._engine import Engine
     from ._runs import Run
 
 lock = threading.RLock()
 open_runs: list[Run] = []
+# The driver of the pipeline that this process runs.
+pipeline: Any = None
 _engine: Optional[Engine] = None
 _end_watched = False
+
+
+@contextlib.contextmanager
+def driving(driver: Any) -> Iterator[None]:
+    """Has steps and deployments go to the driver of a pipeline."""
+    global pipeline
+    pipeline = driver
+    try:
+        yield
+    finally:
+        pipeline = None
 
 
 def enclosing_run() -> Optional[str]:

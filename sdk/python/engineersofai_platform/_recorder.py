@@ -64,6 +64,8 @@ class Recorder:
         self.refused = False
         self._wake = wake
         self._steps: dict[str, int] = {}
+        # Gets the newest value of each metric, where somebody wants to read them back without a server.
+        self.newest: Optional[dict[str, float]] = None
         self._start()
 
     def _start(self) -> None:
@@ -165,6 +167,8 @@ class Recorder:
             if len(entry) == 3:
                 nanoseconds, step, metrics = entry
                 microseconds = nanoseconds // 1000
+                if self.newest is not None:
+                    self.newest.update(metrics)
                 for key, value in metrics.items():
                     index = keys.get(key)
                     if index is None:

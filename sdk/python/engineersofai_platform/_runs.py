@@ -49,6 +49,9 @@ class Run:
         self._engine = engine
         self._recorder: Recorder = Recorder(engine.spool, identity, engine.wake)
         self._closed = False
+        # A step's function has it, and must not end it.
+        self._is_lent = False
+        self._params: dict[str, Any] = {}
         self._process = os.getpid()
         self._thread = threading.get_ident()
         # The thread that is in this run's `with` block.
@@ -162,6 +165,7 @@ class Run:
         except Exception as error:
             say(f"log_params skipped {type(params).__name__}: {error}; pass a mapping", once="log_params")
             return
+        self._params.update(cleaned)
         for part in batches(cleaned):
             self._record_now("params", params=part)
 
@@ -382,7 +386,7 @@ class Run:
         if status not in ("finished", "failed"):
             raise PlatformError(f"{status!r} is not a status; allowed are finished and failed")
         with _process.lock:
-            if self._closed:
+            if self._closed or self._is_lent:
                 return
             if self._artifacts_waiting:
                 self._retry_artifacts()

@@ -56,12 +56,16 @@ def cache_folder() -> str:
 
 
 class Server:
-    """Addresses (with commas between) and token of the platform, and the authority that certifies it."""
+    """Addresses (with commas between) and token of the platform, and the authority that certifies it. In a container
+    the connection is made through a unix socket of the node's agent."""
 
-    def __init__(self, url: str, token: Optional[str], authority: Optional[str] = None) -> None:
+    def __init__(
+        self, url: str, token: Optional[str], authority: Optional[str] = None, socket: Optional[str] = None
+    ) -> None:
         self.url = url.rstrip("/")
         self.token = token
         self.authority = authority
+        self.socket = socket
 
 
 def server() -> Optional[Server]:
@@ -94,7 +98,9 @@ def server() -> Optional[Server]:
             return Server(url, token or kept_token, authority)
         return Server(url, token, authority)
     if isinstance(kept_url, str) and kept_url:
-        return Server(kept_url, token or (kept_token if isinstance(kept_token, str) else None), authority)
+        token = token or (kept_token if isinstance(kept_token, str) else None)
+        socket = kept.get("socket")
+        return Server(kept_url, token, authority, socket if isinstance(socket, str) else None)
     return None
 
 

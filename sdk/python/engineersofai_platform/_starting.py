@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
+import threading
 
 from . import _process, _settings
 from ._errors import PlatformError
@@ -13,11 +15,25 @@ from ._version import __version__
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
     from typing import Any, Optional
 
 # The first run of a process inside a platform run is that run; later ones are its children.
 _attached = False
+# The run of the step that each thread is in, until the step asks for it.
+_lent: dict[int, Run] = {}
+
+
+@contextlib.contextmanager
+def lending(run: Run) -> Iterator[None]:
+    """Has the first `training_run` of a step give the step's own run, which stays open for the result."""
+    _lent[threading.get_ident()] = run
+    run._is_lent = True
+    try:
+        yield
+    finally:
+        _lent.pop(threading.get_ident(), None)
+        run._is_lent = False
 
 
 def training_run(
@@ -33,12 +49,18 @@ def training_run(
 
     Inside `platform run` the first one is the platform's run and later ones are its children. Elsewhere
     it is a child of the run in whose `with` block it is started, with `nested=True` of the one that is
-    open, and else a run of its own. `resume` goes on with the run of that id.
+    open, and else a run of its own. `resume` goes on with the run of that id. In a step of a
+    pipeline the first one is the step's run.
     """
     global _attached
     for what, given in (("tags", tags), ("params", params)):
         if given is not None and not hasattr(given, "items"):
             raise PlatformError(f"{what}={given!r} is not a mapping; pass one such as {{'team': 'nlp'}}")
+    lent = None if nested or resume else _lent.pop(threading.get_ident(), None)
+    if lent is not None:
+        lent.set_tags(tags or {})
+        lent.log_params(params or {})
+        return lent
     with _process.lock:
         engine = _process.engine_of_this_process()
         inside = _settings.platform_run()

@@ -57,7 +57,7 @@ def sweep(
     import json
     import subprocess
 
-    arguments = [_program(), "run", "--detach", "--json", "--folder", os.fspath(folder)]
+    arguments = [program(), "run", "--detach", "--json", "--folder", os.fspath(folder)]
     if not parameters:
         raise PlatformError('a sweep without parameters is one run; allowed is a mapping such as {"lr": [0.1, 0.01]}')
     for name, values in parameters.items():
@@ -90,14 +90,14 @@ def sweep(
         raise PlatformError(f"the sweep was not started: {ended.stderr.strip()}") from None
 
 
-def _program() -> str:
+def program() -> str:
+    """Where the program `platform` is."""
     import shutil
 
     found = os.environ.get("PLATFORM_BINARY") or shutil.which("platform")
     if not found:
         raise PlatformError(
-            "the program `platform` is not on PATH, and a sweep is submitted with it; "
-            "set PLATFORM_BINARY to where it is"
+            "the program `platform` is not on PATH, and runs are submitted with it; set PLATFORM_BINARY to where it is"
         )
     return found
 

@@ -7,11 +7,11 @@
 use super::Prepared;
 use super::ability::Ability;
 use super::gang_network::GangNetwork;
-use crate::attempt::secrets;
+use crate::attempt::{secrets, storage_failure};
 use crate::cache::blobs::name_of;
 use crate::config::Bind;
 use crate::mps;
-use crate::runtime::{Attempt, LaunchFailure, NodeContext, Places, command, gpus};
+use crate::runtime::{Attempt, LaunchFailure, NodeContext, Places, api, command, gpus};
 use agent_core::{Assignment, GrantedDevice, Key};
 use bollard::models::{
     ContainerCreateBody, DeviceMapping, DeviceRequest, HealthConfig, HostConfig,
@@ -47,6 +47,9 @@ pub(super) const WORK: &str = "/platform/work";
 const SPOOL: &str = "/platform/spool";
 const SDK: &str = "/platform/sdk";
 const SERVE: &str = "/platform/serve";
+/// What a pipeline gets to reach the coordinators: its token, and the folder of the socket.
+const HOME: &str = "/platform/home";
+const API: &str = "/platform/api";
 /// As engines name the first link of a container's own network.
 const LINK: &str = "eth0";
 /// Where container engines put secrets, too.
@@ -144,6 +147,24 @@ pub(super) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure
     Ok(Path::new(WORK).join(asked))
 }
 
+/// Gives the container of a pipeline its token. Other containers get none.
+pub(super) fn introduce_pipeline(
+    attempt: &Attempt,
+    context: &NodeContext,
+) -> Result<(), LaunchFailure> {
+    let workload = &attempt.assignment.workload;
+    if workload.launch.pipeline.is_none() {
+        return Ok(());
+    }
+    let no_socket = || {
+        LaunchFailure::node("the agent has no socket by which a pipeline reaches the coordinators")
+    };
+    let config = &context.api.as_ref().ok_or_else(no_socket)?.config;
+    let socket = Path::new(API).join(api::SOCKET);
+    api::introduce(config, &attempt.folder, &workload.token, Some(&socket))
+        .map_err(|error| storage_failure(&attempt.folder, &error))
+}
+
 /// What [`loader::library_path`] answers.
 pub(super) fn library_path<'a>(
     whose: &str,
@@ -183,6 +204,9 @@ pub(super) fn container(
     let mut environment = context.environment(attempt, places);
     let real = real_devices(assignment);
     environment.extend(told_to_nvidia(&real));
+    if workload.launch.pipeline.is_some() {
+        environment.insert("PLATFORM_HOME".to_owned(), HOME.to_owned());
+    }
     if let Some(library_path) = prepared.library_path {
         environment.insert(LIBRARY_PATH.to_owned(), library_path);
     }
@@ -339,6 +363,10 @@ fn host_config(attempt: &Attempt, context: &NodeContext, ability: &Ability) -> H
     }
     if let Some(folder) = secrets::folder(attempt) {
         mounts.push(bind(&folder, SECRETS, true));
+    }
+    if let (Some(socket), Some(_)) = (&context.api, &assignment.workload.launch.pipeline) {
+        mounts.push(bind(&attempt.folder.join(api::HOME), HOME, true));
+        mounts.push(bind(&socket.folder, API, true));
     }
     mounts.extend(context.binds.shown.iter().map(Bind::mount));
     let adapters = match has(assignment, INFINIBAND) {

@@ -74,6 +74,7 @@ fn context(
         binds,
         mps: None,
         secrets: Some(Arc::new(exceptions::OneSecret)),
+        api: None,
     };
     (Arc::new(context), events)
 }

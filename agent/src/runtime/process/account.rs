@@ -7,22 +7,20 @@
 
 use super::held::Held;
 use crate::attempt::secrets;
-use crate::config::{AgentConfig, Standing};
+use crate::config::AgentConfig;
 use crate::confinement::{Access, FileRules, Means};
-use crate::runtime::{Attempt, LaunchFailure};
+use crate::runtime::{Attempt, LaunchFailure, api};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, symlink};
+use std::fs::{self};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 
 /// Beneath the agent's folder: a home for each user, by tenant.
 const HOMES: &str = "homes";
-/// In an attempt's folder: `PLATFORM_HOME` of its programs.
-const PLATFORM: &str = "platform";
 /// Certificates of the authorities that MLflow's clients believe, beside `client.json`.
 const AUTHORITY: &str = "authority.pem";
 /// What the settings of MLflow's clients begin with.
@@ -75,6 +73,11 @@ impl Account {
             means,
             config,
         }
+    }
+
+    /// The node's Python.
+    pub(super) fn python(&self) -> &Path {
+        &self.config.python
     }
 
     /// Whether the machine's user and the run's are one person.
@@ -141,41 +144,20 @@ impl Account {
         Ok(())
     }
 
-    /// Writes what `platform login` would: `client.json`, with the run's token.
+    /// Writes the run's token, and for MLflow's clients whom to believe.
     fn introduce(&self, attempt: &Attempt) -> io::Result<()> {
-        let folder = attempt.folder.join(PLATFORM);
-        match DirBuilder::new().mode(0o700).create(&folder) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => {}
-        }
         let token = &attempt.assignment.workload.token;
-        if token.is_empty() {
-            return Ok(());
+        api::introduce(&self.config, &attempt.folder, token, None)?;
+        match api::coordinators(&self.config)
+            .1
+            .filter(|_| !token.is_empty())
+        {
+            Some(authority) => {
+                let path = attempt.folder.join(api::HOME).join(AUTHORITY);
+                fs::write(path, with_authorities_of_machine(&authority))
+            }
+            None => Ok(()),
         }
-        let client = match &self.config.standing {
-            Standing::Token(_) => {
-                serde_json::json!({ "url": self.config.coordinator_url, "token": token })
-            }
-            Standing::Certificate(member) => {
-                let authority = member.authority();
-                fs::write(
-                    folder.join(AUTHORITY),
-                    with_authorities_of_machine(&authority),
-                )?;
-                serde_json::json!({
-                    "url": member.urls(),
-                    "token": token,
-                    "authority": authority,
-                })
-            }
-        };
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(folder.join("client.json"))?;
-        file.write_all(client.to_string().as_bytes())
     }
 
     /// By which MLflow's clients ask the platform. A run that names a server of its own gets none of them, or that server
@@ -186,13 +168,15 @@ impl Account {
         if workload.token.is_empty() || own.any(|name| name.starts_with(MLFLOW)) {
             return BTreeMap::new();
         }
-        let (urls, authority) = match &self.config.standing {
-            Standing::Token(_) => (self.config.coordinator_url.clone(), None),
-            Standing::Certificate(member) => {
-                let authority = attempt.folder.join(PLATFORM).join(AUTHORITY);
-                (member.urls(), Some(authority.display().to_string()))
-            }
-        };
+        let (urls, authority) = api::coordinators(&self.config);
+        let authority = authority.map(|_| {
+            attempt
+                .folder
+                .join(api::HOME)
+                .join(AUTHORITY)
+                .display()
+                .to_string()
+        });
         // They know one address. Whichever coordinator has it asks the leader.
         let url = urls.split(',').next().unwrap_or_default().to_owned();
         let mut variables = BTreeMap::from([
@@ -212,7 +196,7 @@ impl Account {
             variables.insert(name.to_owned(), path.display().to_string());
         };
         set("HOME", self.home_of(attempt));
-        set("PLATFORM_HOME", attempt.folder.join(PLATFORM));
+        set("PLATFORM_HOME", attempt.folder.join(api::HOME));
         // It writes its own path into the programs that it makes, and those are the user's outside of runs, too.
         let pyenv = self.home.as_ref().map(|home| home.join(".pyenv"));
         if let Some(pyenv) = pyenv.filter(|pyenv| pyenv.is_dir()) {

@@ -299,7 +299,8 @@ fn uv_installer(
 ) -> Command {
     let is_set = |name: &str| std::env::var_os(name).is_some();
     let (arguments, variables) = pip::for_uv(settings, names_index, is_set);
-    install.args(["pip", "install", "--python"]);
+    // As pip does. Runs cannot write into a shared environment, so each would compile all that it imports.
+    install.args(["pip", "install", "--compile-bytecode", "--python"]);
     install.arg(environment.join("bin/python"));
     install.args(arguments).envs(variables);
     install

@@ -85,6 +85,8 @@ pub struct ProcessRuntime {
     /// Virtual environment of attempts that are prepared and not started yet.
     prepared: Mutex<BTreeMap<Key, Environment>>,
     commands: mpsc::UnboundedSender<Command>,
+    /// Set when the first pipeline or step has had the SDK compiled.
+    sdk_compiled: tokio::sync::OnceCell<()>,
     live: Arc<Mutex<BTreeMap<Key, Running>>>,
 }
 
@@ -140,6 +142,7 @@ impl ProcessRuntime {
             control_groups,
             passed_on,
             prepared: Mutex::new(BTreeMap::new()),
+            sdk_compiled: tokio::sync::OnceCell::new(),
             commands,
             live,
         }))
@@ -169,6 +172,11 @@ impl ProcessRuntime {
             && let Err(why) = mps.hold(attempt).await
         {
             tracing::warn!(run = %attempt.key(), why, "MPS does not hold it: it is watched alone");
+        }
+        let module = workload.command.get(2);
+        if module.is_some_and(|name| name.starts_with("engineersofai_platform.pipelines")) {
+            let compile = || crate::cache::sdk::compile(&self.context.sdk, self.account.python());
+            self.sdk_compiled.get_or_init(compile).await;
         }
         let held = self.account.installer(attempt, &self.passed_on);
         let environment = self.environments.ensure(attempt, held.as_ref(), progress);

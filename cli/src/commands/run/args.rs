@@ -1,6 +1,7 @@
 //! Flags of `platform run`, and the spec that they make. `platform.toml` fills in what they leave open.
 
 use super::command::{self, Resolved};
+use super::pipeline::PipelineArgs;
 use super::sweep::{MANY, Sweep};
 use crate::{parse, priorities};
 use clap::Args;
@@ -134,6 +135,9 @@ pub struct RunArgs {
     /// A sweep.
     #[command(flatten)]
     pub sweep: Option<Sweep>,
+    /// A pipeline.
+    #[command(flatten)]
+    pub pipeline: PipelineArgs,
 
     /// Folder to pack and run in
     #[arg(long, short = 'C', value_name = "DIR", default_value = ".", help_heading = FOLDER)]
@@ -173,8 +177,9 @@ impl RunArgs {
         RunSpec {
             name: self
                 .name
+                .or_else(|| self.pipeline.function.clone())
                 .unwrap_or_else(|| command::default_name(folder, resolved)),
-            command: resolved.command.clone(),
+            command: self.pipeline.command(&resolved.command),
             source_sha256: None,
             requirements_path,
             working_folder: None,
@@ -209,6 +214,7 @@ impl RunArgs {
             on_disconnect: self.on_disconnect,
             launch: LaunchOptions {
                 shm_size_mib: self.shm_size_mib,
+                pipeline: self.pipeline.function,
             },
         }
     }

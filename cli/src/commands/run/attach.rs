@@ -16,7 +16,7 @@ use crate::failure::{Failure, exit};
 use crate::output::{Printer, amounts, plan, views};
 use display::Display;
 use follow::Event;
-use platform_proto::http::{CostReport, RunView, TrackedRun};
+use platform_proto::http::{CostReport, PipelineView, RunView, TrackedRun};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch as latest};
 
@@ -135,6 +135,19 @@ async fn show(
 /// briefly and done without.
 async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     let hurried = client.with_patience(Duration::from_millis(300));
+    // What a pipeline has done and cost is in its steps.
+    if ended.spec.launch.pipeline.is_some()
+        && let Ok(pipeline) = hurried
+            .get::<PipelineView>(&format!("/v1/pipelines/{}", ended.id))
+            .await
+    {
+        return printer.text(&views::pipeline(
+            &pipeline,
+            false,
+            amounts::now_us(),
+            printer.out,
+        ));
+    }
     let deadline = Instant::now() + Duration::from_millis(1500);
     let (run_path, tracked_path) = (
         format!("/v1/runs/{}", ended.id),

@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::output::Printer;
+use coordinator_core::model::PIPELINE_TAG;
 use platform_proto::http::{PolicyView, RunSpec, Whoami};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,15 +11,19 @@ use tokio::process::Command;
 /// The tag whose value is the caller's tenant where nobody says more.
 const TEAM: &str = "team";
 
-/// Prints the tags that a script gives to `training_run`, as far as they are written out.
+/// Prints the tags that a script gives to `training_run`, or to the decorator of the pipeline that is named, as far as they are written out.
 const READ_TAGS: &str = r#"
 import ast, json, sys
 
 tags = {}
 with open(sys.argv[1], "rb") as script:
     tree = ast.parse(script.read())
-for call in ast.walk(tree):
-    if isinstance(call, ast.Call) and ast.unparse(call.func).split(".")[-1] == "training_run":
+calls, function = ast.walk(tree), "training_run"
+if len(sys.argv) > 2:
+    named = [one for one in tree.body if getattr(one, "name", "") == sys.argv[2]]
+    calls, function = [call for one in named for call in one.decorator_list], "pipeline"
+for call in calls:
+    if isinstance(call, ast.Call) and ast.unparse(call.func).split(".")[-1] == function:
         for said in call.keywords:
             if said.arg == "tags" and isinstance(said.value, ast.Dict):
                 for key, value in zip(said.value.keys, said.value.values):
@@ -41,7 +46,7 @@ pub async fn complete(
         return false;
     };
     let said = match script {
-        Some(script) => said_in(script).await.unwrap_or_default(),
+        Some(script) => said_in(script, None).await.unwrap_or_default(),
         None => BTreeMap::new(),
     };
     let tenant = spec.tenant.clone().unwrap_or(whoami.tenant);
@@ -64,10 +69,28 @@ pub async fn complete(
     spec.tags.len() > before
 }
 
+/// Gives the run of a pipeline the tags of its decorator and its name, unless it has others for their keys.
+pub async fn of_pipeline(script: Option<&Path>, spec: &mut RunSpec) {
+    let (Some(script), Some(name)) = (script, &spec.launch.pipeline) else {
+        return;
+    };
+    let said = said_in(script, Some(name)).await.unwrap_or_default();
+    for (key, value) in said
+        .into_iter()
+        .chain([(PIPELINE_TAG.to_owned(), name.clone())])
+    {
+        spec.tags.entry(key).or_insert(value);
+    }
+}
+
 /// Nothing where there is no Python, or the script is none.
-async fn said_in(script: &Path) -> Option<BTreeMap<String, String>> {
+async fn said_in(script: &Path, pipeline: Option<&str>) -> Option<BTreeMap<String, String>> {
     let mut python = Command::new("python3");
-    let read = python.args(["-I", "-c", READ_TAGS]).arg(script).output();
+    let read = python
+        .args(["-I", "-c", READ_TAGS])
+        .arg(script)
+        .args(pipeline)
+        .output();
     serde_json::from_slice(&read.await.ok()?.stdout).ok()
 }
 
@@ -82,9 +105,9 @@ mod tests {
         let text = "import engineersofai_platform as platform\n\
                     with platform.training_run(name='a', tags={'team': 'growth', 'project': PROJECT, **more}):\n    pass\n";
         std::fs::write(&script, text).unwrap();
-        let said = said_in(&script).await.unwrap();
+        let said = said_in(&script, None).await.unwrap();
         assert_eq!(said, [("team".to_owned(), "growth".to_owned())].into());
         std::fs::write(&script, "no Python at all").unwrap();
-        assert_eq!(said_in(&script).await, None);
+        assert_eq!(said_in(&script, None).await, None);
     }
 }

@@ -2,7 +2,6 @@
 //! same variables, the same cached environment, the same SDK. Only who sends differs: the SDK itself.
 
 use super::args::RunArgs;
-use super::command;
 use super::prepare;
 use crate::client::random_hex;
 use crate::commands::Outcome;
@@ -33,10 +32,7 @@ const ENVIRONMENTS_KEPT: usize = 20;
 pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
     let home = &config::home()?;
     let folder = prepare::canonical(&args.folder)?;
-    if args.command.is_empty() {
-        args.command.push(command::only_script(&folder)?);
-    }
-    let resolved = command::resolve(&folder, &args.command)?;
+    let resolved = prepare::resolve(&mut args, &folder)?;
     let spec = prepare::spec(&args, &folder, &resolved)?;
     if spec.image.is_some() {
         printer.note("--dev runs without the container image");
@@ -238,6 +234,7 @@ async fn variables(
         binds: agent::Binds::default(),
         mps: None,
         secrets: None,
+        api: None,
     };
     let places = Places {
         spool: &home.join("spool"),

@@ -9,8 +9,9 @@ use clap::Args;
 use std::collections::BTreeMap;
 
 /// Flags that few scripts have.
-const RARE_IN_SCRIPTS: [&str; 10] = [
+const RARE_IN_SCRIPTS: [&str; 11] = [
     "--detach",
+    "--fresh",
     "--gpu-fraction",
     "--gpu-model",
     "--gpus",

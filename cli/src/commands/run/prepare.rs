@@ -29,10 +29,7 @@ pub struct Prepared {
 /// flags behind it are the script's.
 pub fn prepare(mut args: RunArgs, is_separated: bool) -> Result<Prepared, Failure> {
     let folder = canonical(&args.folder)?;
-    if args.command.is_empty() {
-        args.command.push(command::only_script(&folder)?);
-    }
-    let resolved = command::resolve(&folder, &args.command)?;
+    let resolved = resolve(&mut args, &folder)?;
     command::check_input(&resolved)?;
     let misplaced = match is_separated {
         true => Misplaced::default(),
@@ -88,6 +85,17 @@ pub fn prepare(mut args: RunArgs, is_separated: bool) -> Result<Prepared, Failur
     })
 }
 
+/// What the flags say to run, and whether that is a pipeline.
+pub fn resolve(args: &mut RunArgs, folder: &Path) -> Result<command::Resolved, Failure> {
+    if args.command.is_empty() {
+        args.command.push(command::only_script(folder)?);
+    }
+    args.pipeline.take_name(&mut args.command);
+    let resolved = command::resolve(folder, &args.command)?;
+    args.pipeline.find(folder, &resolved.command)?;
+    Ok(resolved)
+}
+
 /// The folder, by its real path.
 pub fn canonical(folder: &Path) -> Result<PathBuf, Failure> {
     let real = folder.canonicalize().map_err(on_path("open", folder))?;
@@ -107,7 +115,21 @@ pub fn spec(
     folder: &Path,
     resolved: &command::Resolved,
 ) -> Result<RunSpec, Failure> {
-    let args = project::complete(args.clone(), folder)?;
+    let flags = args;
+    let mut args = project::complete(flags.clone(), folder)?;
+    if args.pipeline.function.is_some() && !args.dev {
+        // Its own run only waits for its steps. Devices that platform.toml names are those of a training script.
+        args = RunArgs {
+            gpus: flags.gpus.or(flags.gpu_share_milli.is_none().then_some(0)),
+            gpu_share_milli: flags.gpu_share_milli,
+            gpu_memory_mib: flags.gpu_memory_mib,
+            gpu_model: flags.gpu_model.clone(),
+            cpu_milli: flags.cpu_milli,
+            memory_mib: flags.memory_mib,
+            nodes: Some(1),
+            ..args
+        };
+    }
     let requirements_path = match (args.no_requirements, &args.requirements) {
         (true, _) => None,
         (false, Some(named)) => Some(requirements(folder, named)?),

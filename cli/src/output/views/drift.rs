@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::metric;
-use crate::output::tables::{plain, table};
+use crate::output::tables::{markup, plain, table};
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -84,13 +84,13 @@ fn likelihood(figure: f64) -> String {
 
 /// The same as a page of its own, without scripts.
 pub fn drift_page(drift: &Drift) -> String {
-    let title = format!("{} v{}", escaped(&drift.model), drift.version);
+    let title = format!("{} v{}", markup(&drift.model), drift.version);
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>Drift of {title}</title>\n\
          <style>{STYLE}</style>\n<h1>Drift of {title}</h1>\n"
     );
     if drift.columns.is_empty() {
-        let _ = writeln!(page, "<p>{}", escaped(NOTHING));
+        let _ = writeln!(page, "<p>{}", markup(NOTHING));
         return page;
     }
     page.push_str(
@@ -104,17 +104,10 @@ pub fn drift_page(drift: &Drift) -> String {
     for column in &drift.columns {
         let _ = write!(page, "<tr class=\"{}\">", column.verdict);
         for cell in cells(column) {
-            let _ = write!(page, "<td>{}", escaped(&cell));
+            let _ = write!(page, "<td>{}", markup(&cell));
         }
         page.push('\n');
     }
     page.push_str("</table>\n");
     page
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
 }

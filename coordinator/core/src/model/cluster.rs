@@ -70,6 +70,9 @@ pub const INVITATIONS_LEVEL: u32 = 11;
 /// Runs may be submitted before the first node has joined.
 pub const FIRST_NODE_LEVEL: u32 = 11;
 
+/// Pipelines, schedules, and alerts of live accuracy.
+pub const PIPELINES_LEVEL: u32 = 12;
+
 /// The longest that a join token may wait for its use.
 pub const LONGEST_JOIN_US: u64 = 3_600 * 1_000_000;
 

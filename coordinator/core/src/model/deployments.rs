@@ -94,9 +94,21 @@ pub struct Release {
     /// Columns of what it is asked, or answers, that have moved away from its training.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub drifted: BTreeSet<String>,
+    /// Present while it answers labelled rows worse than expected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallen: Option<FallenAccuracy>,
     /// Memory that one replica held while it was tried, MiB; 0: nobody could measure it. Absent: nobody has said yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured_mib: Option<u64>,
+}
+
+/// A live accuracy that is below what is expected.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct FallenAccuracy {
+    /// Accuracy on the labelled rows, when the fall was found.
+    pub live: f64,
+    /// Accuracy that is expected.
+    pub expected: f64,
 }
 
 /// How far a release is to go.
@@ -432,6 +444,38 @@ impl Deployment {
 }
 
 impl Release {
+    /// The alert for its drift, if it has any.
+    pub fn drift_words(&self) -> Option<String> {
+        const MOST_NAMED: usize = 5;
+        let request = &self.spec.request;
+        let named: Vec<&str> = self
+            .drifted
+            .iter()
+            .take(MOST_NAMED)
+            .map(String::as_str)
+            .collect();
+        let more = match self.drifted.len() - named.len() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let columns = named.join(", ");
+        (!named.is_empty()).then(|| {
+            format!(
+                "{} v{} drifts in {columns}{more}",
+                request.model, request.version
+            )
+        })
+    }
+
+    /// The alert for its live accuracy, if that has fallen.
+    pub fn accuracy_words(&self) -> Option<String> {
+        let (request, FallenAccuracy { live, expected }) = (&self.spec.request, self.fallen?);
+        Some(format!(
+            "the live accuracy of {} v{} has fallen to {live:.3}; expected is {expected:.3}",
+            request.model, request.version
+        ))
+    }
+
     /// One replica, with the memory that the model needs where that was measured and nobody asked for another.
     pub fn replica(&self) -> WorkloadSpec {
         let replica = self.spec.replica();

@@ -101,6 +101,10 @@ name_type!(
     /// A registered model, and where it is served: `/NAME`.
     ModelName, "model"
 );
+name_type!(
+    /// A schedule, within its tenant.
+    ScheduleName, "schedule"
+);
 
 impl TenantName {
     /// The tenant that exists from the first day.

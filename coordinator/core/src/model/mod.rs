@@ -24,12 +24,14 @@ mod meters;
 mod nodes;
 mod order;
 mod past;
+mod pipelines;
 mod policies;
 mod prices;
 mod priorities;
 mod recent;
 mod retries;
 mod runs;
+mod schedules;
 mod secrets;
 mod tenancy;
 mod tenants;
@@ -57,17 +59,20 @@ pub use meters::*;
 pub use nodes::*;
 pub use order::*;
 pub use past::*;
+pub use pipelines::*;
 pub use policies::*;
 pub use prices::*;
 pub use priorities::*;
 pub use recent::*;
 pub use retries::*;
 pub use runs::*;
+pub use schedules::*;
 pub use secrets::*;
 pub use tenancy::*;
 pub use tenants::*;
 pub use workloads::*;
 
 pub use platform_spec::{
-    ANY_FRAMEWORK, AuditEntry, LaunchOptions, RunPolicy, ServingPolicy, Warning, WarningSignal,
+    ANY_FRAMEWORK, AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed,
+    Overlap, RunPolicy, ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };

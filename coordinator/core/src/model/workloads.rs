@@ -194,6 +194,30 @@ impl WorkloadSpec {
         }
     }
 
+    /// A run that works for this one: with its code, packages, variables, place and account, and without devices. It lacks a
+    /// name and a command.
+    pub fn companion(&self) -> Self {
+        Self {
+            source_sha256: self.source_sha256.clone(),
+            requirements_path: self.requirements_path.clone(),
+            working_folder: self.working_folder.clone(),
+            environment: self.environment.clone(),
+            secrets: self.secrets.clone(),
+            image: self.image.clone(),
+            gpus: Some(0),
+            pool: self.pool.clone(),
+            fallback_pools: self.fallback_pools.clone(),
+            tags: self.tags.clone(),
+            model: self.model.clone(),
+            priority: self.priority,
+            priority_class: self.priority_class.clone(),
+            never_preempts: self.never_preempts,
+            tenant: self.tenant.clone(),
+            preemptible: self.preemptible,
+            ..Self::plain()
+        }
+    }
+
     fn default_preemptible() -> bool {
         true
     }

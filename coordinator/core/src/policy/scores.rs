@@ -62,6 +62,11 @@ fn parts(name: &str) -> (Rows, String) {
     (found, words.join("_"))
 }
 
+/// Whether a metric is an accuracy, on whichever rows.
+pub(super) fn is_accuracy(name: &str) -> bool {
+    ACCURACIES.contains(&parts(name).1.as_str())
+}
+
 /// What a model is judged by: of the last values of its metrics that the threshold may mean, one on test rows, else one
 /// on validation rows, else one that does not say; of several sets of rows the worst. A threshold whose metric names its
 /// rows itself means that one alone.

@@ -41,6 +41,20 @@ pub enum Event {
         /// Array.
         array: ArrayId,
     },
+    /// A pipeline has the run of a step.
+    StepTaken {
+        /// The step's run.
+        run: RunId,
+        /// Whether the pipeline did not have it before.
+        is_new: bool,
+    },
+    /// A pipeline has recorded what became of a model.
+    ModelDecided {
+        /// The pipeline's run.
+        pipeline: RunId,
+    },
+    /// A schedule was changed or triggered.
+    ScheduleChanged,
     /// A run holds devices.
     RunPlaced {
         /// Run.
@@ -148,6 +162,7 @@ impl Event {
                 | Self::PlacementRefused { .. }
                 | Self::PreemptionRefused { .. }
                 | Self::StaleReport { .. }
+                | Self::StepTaken { is_new: false, .. }
                 | Self::OutboxAcknowledged { .. }
         )
     }

@@ -80,6 +80,7 @@ impl State {
     pub(super) fn reindex(&mut self) {
         self.recount_nodes();
         self.budgets.reindex();
+        self.pipelines.reindex();
         self.derived.queues = Queues::default();
         self.retime();
         self.derived.followers.clear();

@@ -23,7 +23,8 @@ impl State {
         let unkept = self.followers_wait_for_what_went_before(&fresh);
         let unkept = unkept
             .into_iter()
-            .chain(self.arrays_keep_to_their_caps(&fresh));
+            .chain(self.arrays_keep_to_their_caps(&fresh))
+            .chain(self.steps_end_with_their_pipelines(&fresh));
         violations.extend(unkept.map(|seen| Violation {
             invariant: "I6",
             seen,

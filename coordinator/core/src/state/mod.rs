@@ -30,6 +30,7 @@ mod meters;
 mod models;
 mod nodes;
 mod order;
+mod pipelines;
 mod placement;
 mod preemption;
 mod prices;
@@ -38,6 +39,7 @@ mod recent;
 mod rehearsal;
 mod reports;
 mod runs;
+mod schedules;
 mod secrets;
 mod settings;
 mod supposed;
@@ -63,10 +65,12 @@ pub use invariants::Violation;
 pub use locality::{LONGEST_IMAGE_BYTES, MOST_IMAGES};
 pub use meters::ways_among;
 pub use nodes::unknown_node;
+pub use pipelines::Pipelines;
 pub use placement::RecordingRight;
 pub use queues::{Filed, Lines, Queues, Shape};
 pub use rehearsal::Rehearsed;
 pub use reports::failed_launches_in_words;
+pub use schedules::{Alert, ScheduleKey};
 pub use secrets::{GivenSecrets, MOST_SECRETS_OF_A_RUN};
 pub use tenants::LineUse;
 
@@ -119,6 +123,10 @@ pub struct State {
     recent: recent::Recent,
     #[serde(default)]
     arrays: BTreeMap<ArrayId, Array>,
+    #[serde(default, skip_serializing_if = "Pipelines::is_empty")]
+    pipelines: Pipelines,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    schedules: schedules::Schedules,
     /// Tokens by the hash of their secret.
     tokens: BTreeMap<String, Token>,
     /// Sealed secrets of tenants.
@@ -178,6 +186,8 @@ impl Default for State {
             history: RunHistory::default(),
             recent: BTreeMap::new(),
             arrays: BTreeMap::new(),
+            pipelines: Pipelines::default(),
+            schedules: BTreeMap::new(),
             tokens: BTreeMap::new(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
@@ -245,6 +255,7 @@ impl State {
         match command.apply(self, &entry.actor) {
             Err(refusal) => vec![Event::Rejected { refusal }],
             Ok(mut events) => {
+                self.follow_pipelines(&mut events);
                 self.follow_runs(&mut events);
                 if events.iter().any(Event::is_change) {
                     let detail = record.map_or_else(
@@ -377,6 +388,8 @@ impl State {
             history: RunHistory::default(),
             recent: self.recent.clone(),
             arrays: self.arrays.clone(),
+            pipelines: Pipelines::default(),
+            schedules: BTreeMap::new(),
             tokens: BTreeMap::new(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),

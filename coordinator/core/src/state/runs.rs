@@ -74,6 +74,9 @@ impl State {
         let predicted_ms = self.history.predict_ms(user, &spec);
         let id = RunId(self.next_run);
         self.next_run += 1;
+        if let Some(name) = &spec.launch.pipeline {
+            self.pipelines.begin(id, name);
+        }
         let run = Run {
             id,
             spec,
@@ -232,6 +235,9 @@ impl State {
         let end = attempt_end(attempt);
         let stopping = attempt.stopping.clone();
         attempt.end = Some(end.clone());
+        // A pipeline continues where it was, so a kill from outside costs it nothing.
+        let is_killed = matches!(end.kind, EndKind::Signaled { .. }) && !end.kind.is_crash();
+        let is_killed_pipeline = is_killed && self.pipelines.runs.contains_key(&id);
         let verdict = if run.cancelled.is_some() && !end.kind.is_success() {
             Some(RunOutcome::Cancelled)
         } else if end.kind.is_success() {
@@ -243,7 +249,7 @@ impl State {
         } else if stopping.is_some_and(|reason| reason.is_the_platforms()) {
             // Whatever its members said after the stop: the platform ended it, not the user.
             None
-        } else if end.kind.is_loss() || end.kind == EndKind::Stopped {
+        } else if end.kind.is_loss() || end.kind == EndKind::Stopped || is_killed_pipeline {
             // A stop that neither the user nor an operator asked for is the platform's too.
             run.losses += 1;
             run.held_until_us = run

@@ -177,7 +177,17 @@ impl Platform {
         assert_eq!(stored.0, 201, "{stored:?}");
         let spec = json!({
             "name": PRIVATE, "command": ["cat", PRIVATE], "environment": {"KEY": VALUE}, "tags": {"team": PRIVATE},
+            "launch": {"pipeline": PRIVATE},
         });
+        let triggers = json!({"after_pipeline": "other", "time_zone": "UTC", "most_failures": 3});
+        let schedule = json!({"spec": spec, "triggers": triggers});
+        self.json(
+            "PUT",
+            &format!("/v1/schedules/{PRIVATE}"),
+            secret,
+            &schedule,
+        )
+        .await;
         let run = json!({"spec": spec});
         let run = self.json("POST", "/v1/runs", secret, &run).await["run"]["id"].clone();
         let array = json!({"spec": spec, "array": "0-1"});
@@ -224,6 +234,8 @@ impl Platform {
             ("secret", PRIVATE.to_uppercase()),
             ("exception", "writable-root".to_owned()),
             ("budget", PRIVATE.to_owned()),
+            ("schedule", PRIVATE.to_owned()),
+            ("action", "pause".to_owned()),
             ("pool", "default".to_owned()),
             ("name", "churn".to_owned()),
             ("model", "churn".to_owned()),

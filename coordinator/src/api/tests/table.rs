@@ -1,7 +1,9 @@
 //! Every operation with a request for it, and who may call it.
 
 use super::platform::Caller;
-use crate::api::routing::Access::{self, Anyone, Certified, Gateways, Open, Owner, Tenant, User};
+use crate::api::routing::Access::{
+    self, Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User,
+};
 use coordinator_core::model::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 
@@ -23,6 +25,12 @@ pub fn table(policy: &Value) -> Vec<Line> {
             .extend(change.as_object().unwrap().clone());
         body
     };
+    let step = json!({"pipeline": "p", "function": "f", "name": "f", "key": "k", "code": "c", "command": ["true"]});
+    let decision = json!({"pipeline": "p", "model": "churn", "version": 1});
+    let triggers = json!({"after_pipeline": "other", "time_zone": "UTC", "most_failures": 3});
+    let of_nlp = json!({"name": "x", "command": ["true"], "tags": {"team": "a"}, "tenant": "nlp"});
+    let schedule = json!({"spec": of_nlp, "triggers": triggers, "dry_run": true});
+    let (one_schedule, in_nlp) = ("/v1/schedules/{schedule}", "?tenant=nlp");
     vec![
         ("GET", "/healthz", "", none(), Open),
         ("GET", "/metrics", "", none(), Anyone(Viewer)),
@@ -78,6 +86,42 @@ pub fn table(policy: &Value) -> Vec<Line> {
             none(),
             Tenant(Viewer),
         ),
+        ("GET", "/v1/pipelines", "", none(), Anyone(Viewer)),
+        ("GET", "/v1/pipelines/{run}", "", none(), Tenant(Viewer)),
+        ("POST", "/v1/pipelines/{run}/steps", "", step, OwnRun),
+        (
+            "GET",
+            "/v1/pipelines/{run}/ended",
+            "?among={run}",
+            none(),
+            Tenant(Viewer),
+        ),
+        (
+            "POST",
+            "/v1/pipelines/{run}/decisions",
+            "",
+            decision,
+            OwnRun,
+        ),
+        (
+            "GET",
+            "/v1/models/{model}/lineage",
+            "",
+            none(),
+            Tenant(Viewer),
+        ),
+        ("GET", "/v1/alerts", "", none(), Anyone(Viewer)),
+        ("GET", "/v1/schedules", "", none(), Anyone(Viewer)),
+        ("GET", one_schedule, in_nlp, none(), Tenant(Viewer)),
+        ("PUT", one_schedule, "", schedule, Owner),
+        (
+            "POST",
+            "/v1/schedules/{schedule}/{action}",
+            in_nlp,
+            json!({}),
+            Owner,
+        ),
+        ("DELETE", one_schedule, in_nlp, none(), Owner),
         ("GET", "/v1/nodes", "", none(), Anyone(Viewer)),
         ("GET", "/v1/nodes/{node}", "", none(), Anyone(Viewer)),
         (
@@ -428,7 +472,7 @@ impl Caller {
             Owner => is_of_tenant && (self.name == "owner" || self.role.includes(TenantAdmin)),
             User => self.name == "owner" || self.role == PlatformAdmin,
             Gateways => self.role == Role::Gateway,
-            Certified => false,
+            Certified | OwnRun => false,
             Open => true,
         }
     }

@@ -17,12 +17,12 @@ from starlette.routing import Route
 
 from .._signature import plain
 from .._version import __version__
-from . import inputs, openai, tensors
+from . import inputs, labels, openai, tensors
 from .bodies import TooLarge, UnknownEncoding, parsed, unpacked
 from .calls import Calls
 from .inputs import Refused
 from .model import PREDICTIONS, PROBABILITIES
-from .watch import Watch
+from .watch import Recording, Watch
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -68,6 +68,8 @@ class Serving:
         self.drift_seconds = drift_seconds
         self.watch: Optional[Watch] = None
         self.registry = CollectorRegistry()
+        self.recording = Recording()
+        self.accuracy = labels.Accuracy(self.recording, self.registry)
         self.requests = Counter(
             "platform_server_requests_total", "Requests answered.", ["route", "status"], registry=self.registry
         )
@@ -80,7 +82,7 @@ class Serving:
         """Serves a model from now on, once it has answered what it is known to take."""
         model.try_out()
         if model.reference is not None and self.drift_seconds > 0:
-            self.watch = Watch(model.reference, self.drift_seconds, self.registry)
+            self.watch = Watch(model.reference, self.drift_seconds, self.registry, self.recording)
         self.calls = Calls(model, self.concurrency)
         self.model = model
 
@@ -278,6 +280,20 @@ def application(serving: Serving) -> ASGIApp:
 
         return JSONResponse(await serving.answer(request, read))
 
+    async def labelled(request: Request) -> Response:
+        def read(model: Model, content: Any) -> Asked:
+            body, true = labels.split(parsed(content))
+            rows = inputs.rows_of(body)
+            labels.check(true, len(rows), model.classes)
+
+            def finish(answers: dict[str, Any]) -> Any:
+                measured = serving.accuracy.add(plain(answers[PREDICTIONS]), true)
+                return {**measured, "model": model.name, "version": model.version}
+
+            return Asked(rows, finish)
+
+        return JSONResponse(await serving.answer(request, read))
+
     async def openapi(request: Request) -> Response:
         model = serving.ready()
         return JSONResponse(_openapi(model, _address(model, request)))
@@ -293,6 +309,7 @@ def application(serving: Serving) -> ASGIApp:
         routes=[
             Route("/predict", asked, methods=["POST"]),
             route("/example", example, "POST"),
+            route("/labels", labelled, "POST"),
             route("/openapi.json", openapi),
             route("/metrics", metrics),
             *(route(path, answer, method) for path, method, answer in openai.routes(serving)),

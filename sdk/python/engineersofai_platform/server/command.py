@@ -207,6 +207,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         say("error: " + serving.failure)
     if serving.watch is not None:
         serving.watch.close()
+    serving.recording.close()
     sys.stdout.flush()
     sys.stderr.flush()
     # Python would wait for a prediction that has outlived its request, perhaps for ever.

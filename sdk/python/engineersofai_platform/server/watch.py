@@ -115,10 +115,35 @@ def _short(value: Any) -> Any:
     return category_of(value)
 
 
+class Recording:
+    """The metrics of this replica's run, from which the platform raises alerts."""
+
+    def __init__(self) -> None:
+        self._run: Optional[Run] = None
+        self._lock = threading.Lock()
+
+    def log(self, metrics: dict[str, float]) -> None:
+        """Records figures, where the server is a replica."""
+        if _settings.platform_run() is None:
+            return
+        with self._lock:
+            # Opened by the first figures: a server that is only tried records nothing.
+            self._run = self._run or training_run(system_metrics_seconds=0)
+            # The time is a step that grows on when the replica is started again.
+            self._run.log_metrics(metrics, step=int(time.time()))
+
+    def close(self) -> None:
+        """Writes what has been told."""
+        if self._run is not None:
+            self._run.close()
+
+
 class Watch:
     """Compares what is asked with a model's reference, every so many seconds."""
 
-    def __init__(self, reference: dict[str, Any], seconds: float, registry: CollectorRegistry) -> None:
+    def __init__(
+        self, reference: dict[str, Any], seconds: float, registry: CollectorRegistry, recording: Recording
+    ) -> None:
         inputs = [(0, place, one, one["name"] or "input") for place, one in enumerate(reference["inputs"])]
         names = {name for _, _, _, name in inputs}
         answers = [(1, place, one, _name(one["name"], names)) for place, one in enumerate(reference["answers"])]
@@ -126,7 +151,7 @@ class Watch:
         self._columns = [column for column in inputs + answers if is_watched(column[2])]
         self._seconds = seconds
         self._sample = Sample([column[2]["name"] for column in self._columns])
-        self._run: Optional[Run] = None
+        self._recording = recording
         self._ended = threading.Event()
         self._gauge = Gauge(
             "platform_server_drift_psi",
@@ -164,19 +189,12 @@ class Watch:
                 say(f"column {name} has moved: {found.words} (PSI {found.index:.2f})", once=("drift", name))
             self._ended.wait(PAUSE_SECONDS)
         metrics["drift/moved"] = moved
-        if _settings.platform_run() is None:
-            return
-        # Opened by the first figures: a server that is only tried records nothing.
-        self._run = self._run or training_run(system_metrics_seconds=0)
-        # The time is a step that grows on when the replica is started again.
-        self._run.log_metrics(metrics, step=int(time.time()))
+        self._recording.log(metrics)
 
     def close(self) -> None:
-        """Writes what has been told, and what is being told just now."""
+        """Finishes the look that is under way."""
         self._ended.set()
         self._thread.join(CLOSE_SECONDS)
-        if self._run is not None:
-            self._run.close()
 
 
 def _name(answer: str, inputs: set[str]) -> str:

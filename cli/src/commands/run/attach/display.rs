@@ -34,6 +34,8 @@ pub struct Display<'a> {
     progress: Option<Progress>,
     unshown: bool,
     metrics_at: Option<Instant>,
+    /// The last line of metrics that was printed.
+    metrics_line: String,
     lost: bool,
     causes: Causes,
 }
@@ -60,6 +62,7 @@ impl<'a> Display<'a> {
             progress: None,
             unshown: false,
             metrics_at: None,
+            metrics_line: String::new(),
             lost: false,
             causes: Causes::default(),
         };
@@ -226,8 +229,9 @@ impl<'a> Display<'a> {
         self.unshown = false;
         self.metrics_at = Some(Instant::now());
         let line = metrics_text(&self.metrics, self.progress.as_ref());
-        if !line.is_empty() {
+        if !line.is_empty() && line != self.metrics_line {
             self.beside(&line);
+            self.metrics_line = line;
         }
     }
 

@@ -3,8 +3,8 @@
 use super::release;
 use super::{Applied, Record};
 use crate::model::{
-    self, DEPLOYMENTS_LEVEL, DeployRequest, HEALTH_LEVEL, MEASURED_LEVEL, ModelName, RESULTS_LEVEL,
-    Role, TenantName, UserName,
+    self, DEPLOYMENTS_LEVEL, DeployRequest, FallenAccuracy, HEALTH_LEVEL, MEASURED_LEVEL,
+    ModelName, PIPELINES_LEVEL, RESULTS_LEVEL, Role, TenantName, UserName,
 };
 use crate::state::{Event, Outcome, State};
 use serde::{Deserialize, Serialize};
@@ -341,6 +341,35 @@ impl Applied for NoteDrift {
 
     fn record(&self, _state: &State) -> Record {
         Record::default().with_list("columns", &self.columns)
+    }
+}
+
+/// Record that the live accuracy of a model has fallen, or has recovered.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteAccuracy {
+    /// Model.
+    pub model: ModelName,
+    /// Its version.
+    pub version: u64,
+    /// Absent: it has recovered.
+    pub fallen: Option<FallenAccuracy>,
+}
+
+impl Applied for NoteAccuracy {
+    fn feature_level(&self) -> u32 {
+        PIPELINES_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.note_accuracy(&self.model, self.version, self.fallen)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        release(&self.model, self.version)
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("fallen", &self.fallen)
     }
 }
 

@@ -10,11 +10,14 @@ mod deployments;
 mod health;
 mod nodes;
 mod outbox;
+mod pipelines;
 mod plans;
 mod record;
 mod reports;
 mod runs;
+mod schedules;
 mod settings;
+mod starts;
 mod tenants;
 
 pub use arrays::*;
@@ -23,11 +26,14 @@ pub use deployments::*;
 pub use health::*;
 pub use nodes::*;
 pub use outbox::*;
+pub use pipelines::*;
 pub use plans::*;
 pub use record::Record;
 pub use reports::*;
 pub use runs::*;
+pub use schedules::*;
 pub use settings::*;
+pub use starts::*;
 pub use tenants::*;
 
 use super::{Event, Outcome, State};
@@ -88,9 +94,11 @@ macro_rules! commands {
             }
 
             /// Name in the audit.
+            #[allow(unreachable_patterns, reason = "the first arms tell more than the list does")]
             pub fn action(&self) -> &'static str {
                 match self {
                     Self::SetException(SetException { reason: None, .. }) => "tenant.disallow",
+                    Self::ChangeSchedule(command) => command.action(),
                     $(Self::$name(_) => $action,)*
                     Self::Tick => "clock.tick",
                 }
@@ -107,6 +115,14 @@ commands! {
     Justify(Justify) = "run.justify",
     SubmitArray(SubmitArray) = "array.submit",
     CancelArray(CancelArray) = "array.cancel",
+    SubmitStep(SubmitStep) = "pipeline.step",
+    DecideModel(DecideModel) = "pipeline.decide",
+    SetSchedule(SetSchedule) = "schedule.set",
+    ChangeSchedule(ChangeSchedule) = "schedule.change",
+    NoteTimes(NoteTimes) = "schedule.time",
+    StartScheduled(StartScheduled) = "schedule.start",
+    CheckData(CheckData) = "schedule.check",
+    NoteFingerprint(NoteFingerprint) = "schedule.fingerprint",
     Place(Place) = "plan.place",
     Preempt(Preempt) = "plan.preempt",
     KeepDecisions(KeepDecisions) = "decisions.keep",
@@ -156,6 +172,7 @@ commands! {
     NumberModel(NumberModel) = "model.register",
     NoteMemory(NoteMemory) = "deployment.memory",
     NoteDrift(NoteDrift) = "deployment.drift",
+    NoteAccuracy(NoteAccuracy) = "deployment.accuracy",
     Pause(Pause) = "deployment.pause",
     RollBack(RollBack) = "deployment.roll-back",
     StopServing(StopServing) = "deployment.stop",

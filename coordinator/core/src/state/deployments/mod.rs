@@ -7,8 +7,9 @@ mod rollout;
 
 use super::{Event, Outcome, State};
 use crate::model::{
-    Approval, Consent, DeployRequest, Deployment, Goal, ModelName, Release, ReleasePhase,
-    ReleaseStep, Role, TenantName, Token, UserName, may_be_one, names_tenant, tenant_of,
+    Approval, Consent, DeployRequest, Deployment, FallenAccuracy, Goal, ModelName, Release,
+    ReleasePhase, ReleaseStep, Role, TenantName, Token, UserName, may_be_one, names_tenant,
+    tenant_of,
 };
 use crate::policy::serving::{self, AdmittedRelease};
 use crate::policy::{Refusal, RefusalKind};
@@ -149,6 +150,7 @@ impl State {
             approval,
             failure: None,
             drifted: BTreeSet::new(),
+            fallen: None,
             measured_mib: None,
             spec: Arc::new(admitted.spec),
         };
@@ -322,7 +324,28 @@ impl State {
         if release.drifted == *columns {
             return Ok(Vec::new());
         }
+        let has_begun = release.drifted.is_empty();
         release.drifted.clone_from(columns);
+        if let Some(cause) = release.drift_words().filter(|_| has_begun) {
+            self.raise_alert(model, &cause);
+        }
+        Ok(vec![changed(model)])
+    }
+
+    pub(super) fn note_accuracy(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+        fallen: Option<FallenAccuracy>,
+    ) -> Outcome {
+        let release = self.release_mut(model, version)?;
+        if release.fallen.is_some() == fallen.is_some() {
+            return Ok(Vec::new());
+        }
+        release.fallen = fallen;
+        if let Some(cause) = release.accuracy_words() {
+            self.raise_alert(model, &cause);
+        }
         Ok(vec![changed(model)])
     }
 

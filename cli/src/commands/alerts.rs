@@ -1,0 +1,35 @@
+//! `platform alerts`.
+
+use super::Outcome;
+use crate::client::Client;
+use crate::failure::exit;
+use crate::output::tables::plain;
+use crate::output::{Printer, views};
+use platform_proto::http::AlertList;
+
+/// Alerts that other commands print below their own output.
+const MOST_MENTIONED: usize = 3;
+
+/// Lists the alerts.
+pub async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: AlertList = client.get("/v1/alerts").await?;
+    printer.result(&list, |paint| views::alerts(&list.alerts, paint))?;
+    Ok(exit::DONE)
+}
+
+/// Tells of alerts where people look anyway. A coordinator of an earlier release has none.
+pub async fn mention(client: &Client, printer: &Printer) {
+    if printer.json {
+        return;
+    }
+    let Ok(AlertList { alerts }) = client.get("/v1/alerts").await else {
+        return;
+    };
+    for alert in alerts.iter().take(MOST_MENTIONED) {
+        let sign = printer.err.yellow("alert:");
+        printer.note(&format!("{sign} {}; {}", plain(&alert.message), alert.hint));
+    }
+    if alerts.len() > MOST_MENTIONED {
+        printer.note(&format!("all {} of them: platform alerts", alerts.len()));
+    }
+}

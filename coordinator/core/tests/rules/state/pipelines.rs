@@ -1,0 +1,224 @@
+//! Pipelines: which run answers a request for a step, and what ends with a pipeline.
+
+use crate::fixtures::*;
+use coordinator_core::model::*;
+use coordinator_core::policy::RefusalKind;
+use coordinator_core::state::commands::{DecideModel, SubmitStep};
+use coordinator_core::state::{Command, Event, State};
+
+pub const SUCCESS: EndKind = EndKind::Exited { code: 0 };
+pub const FAILURE: EndKind = EndKind::Exited { code: 1 };
+
+pub fn pipeline_spec(name: &str) -> WorkloadSpec {
+    let mut spec = gpus(0);
+    spec.launch.pipeline = Some(name.to_owned());
+    spec
+}
+
+/// Starts a run that waits, and ends it so.
+pub fn finish(world: &mut World, run: RunId, kind: EndKind) {
+    world.plan_and_place();
+    world.end(run, 0, kind);
+}
+
+fn world() -> World {
+    World::with_nodes(&[("node-1", "2xA100-80G")])
+}
+
+fn start(world: &mut World, tenant: &str, spec: WorkloadSpec) -> RunId {
+    let run = world.submit_for(tenant, spec);
+    world.plan_and_place();
+    run
+}
+
+fn nightly(world: &mut World) -> RunId {
+    start(world, "default", pipeline_spec("nightly"))
+}
+
+fn step(pipeline: RunId, key: &str) -> SubmitStep {
+    SubmitStep {
+        pipeline,
+        pipeline_name: "nightly".to_owned(),
+        function: "train".to_owned(),
+        name: format!("train({key})"),
+        key: key.to_owned(),
+        code: "c0de".to_owned(),
+        newer_than: None,
+        command: vec!["python".to_owned()],
+        files_sha256: None,
+        needs: Vec::new(),
+        data: Vec::new(),
+        options: Box::default(),
+    }
+}
+
+fn ask(world: &mut World, step: SubmitStep) -> RunId {
+    match world.accept(Command::SubmitStep(step)).last() {
+        Some(Event::StepTaken { run, .. }) => *run,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_step_has_its_own_devices_and_the_account_of_its_pipeline() {
+    let mut world = world();
+    let pipeline = nightly(&mut world);
+    let mut asked = step(pipeline, "a");
+    (asked.options.gpus, asked.options.retries) = (Some(2), 3);
+    let (with, without) = (ask(&mut world, asked), ask(&mut world, step(pipeline, "b")));
+    let spec = &world.run(with).spec;
+    assert_eq!(
+        (spec.gpus, spec.retries, &spec.launch.pipeline),
+        (Some(2), 3, &None)
+    );
+    assert_eq!(spec.tags["team"], world.run(pipeline).spec.tags["team"]);
+    assert_eq!(
+        (&*spec.tags["pipeline"], &*spec.tags["step"]),
+        ("nightly", "train")
+    );
+    assert_eq!(world.run(without).spec.gpus, Some(0));
+
+    let mut too_large = step(pipeline, "c");
+    too_large.options.gpus = Some(3);
+    assert_eq!(
+        world.refuse(Command::SubmitStep(too_large)).kind,
+        RefusalKind::Refused
+    );
+    let needs = vec![pipeline];
+    world.refuse(Command::SubmitStep(SubmitStep {
+        needs,
+        ..step(pipeline, "c")
+    }));
+}
+
+#[test]
+fn a_result_is_used_again_by_the_same_tenant_in_the_same_environment_unless_it_is_to_be_fresh() {
+    let mut world = world();
+    world.tenant("vision");
+    let first = nightly(&mut world);
+    let computed = ask(&mut world, step(first, "a"));
+    finish(&mut world, computed, SUCCESS);
+    finish(&mut world, first, SUCCESS);
+    world.state =
+        State::read(&mut rmp_serde::to_vec_named(&world.state).unwrap().as_slice()).unwrap();
+
+    let second = nightly(&mut world);
+    assert_eq!(ask(&mut world, step(second, "a")), computed);
+    let stranger = start(&mut world, "vision", pipeline_spec("nightly"));
+    assert_ne!(ask(&mut world, step(stranger, "a")), computed);
+    let mut spec = pipeline_spec("nightly");
+    spec.environment.insert("SEED".to_owned(), "2".to_owned());
+    let elsewhere = start(&mut world, "default", spec);
+    assert_ne!(ask(&mut world, step(elsewhere, "a")), computed);
+
+    let fresh = nightly(&mut world);
+    let anew = || SubmitStep {
+        newer_than: Some(fresh),
+        ..step(fresh, "a")
+    };
+    let again = ask(&mut world, anew());
+    assert_ne!(again, computed);
+    assert_eq!(ask(&mut world, anew()), again, "its next attempt continues");
+    assert_eq!(
+        ask(&mut world, step(second, "a")),
+        computed,
+        "a pipeline keeps the run that it has used"
+    );
+}
+
+#[test]
+fn a_failed_step_is_no_result() {
+    let mut world = world();
+    let pipeline = nightly(&mut world);
+    let failed = ask(&mut world, step(pipeline, "a"));
+    finish(&mut world, failed, FAILURE);
+    assert_ne!(ask(&mut world, step(pipeline, "a")), failed);
+}
+
+#[test]
+fn a_killed_pipeline_continues_with_its_steps_and_one_that_fails_takes_them_along() {
+    let mut world = world();
+    let pipeline = nightly(&mut world);
+    let running = ask(&mut world, step(pipeline, "a"));
+    finish(&mut world, pipeline, EndKind::Signaled { signal: 9 });
+    assert_eq!(world.run(pipeline).phase, RunPhase::Queued);
+    world.refuse(Command::SubmitStep(step(pipeline, "b")));
+    world.plan_and_place();
+    let entries = world.audit().len();
+    assert_eq!(ask(&mut world, step(pipeline, "a")), running);
+    assert_eq!(world.audit().len(), entries, "nothing has changed");
+
+    let queued = ask(&mut world, step(pipeline, "b"));
+    world.end(pipeline, 0, FAILURE);
+    assert_eq!(world.outcome(queued), Some(RunOutcome::Cancelled));
+    assert_eq!(world.attempt(running).stopping, Some(StopReason::Cancelled));
+
+    let plain = start(&mut world, "default", gpus(0));
+    world.end(plain, 0, EndKind::Signaled { signal: 9 });
+    assert_eq!(world.outcome(plain), Some(RunOutcome::Failed));
+}
+
+#[test]
+fn a_step_that_two_pipelines_wait_for_runs_once_and_ends_with_the_last_of_them() {
+    let mut world = world();
+    let (one, other) = (nightly(&mut world), nightly(&mut world));
+    let shared = ask(&mut world, step(one, "a"));
+    assert_eq!(ask(&mut world, step(other, "a")), shared);
+    world.end(one, 0, FAILURE);
+    assert_eq!(world.outcome(shared), None);
+    world.end(other, 0, FAILURE);
+    assert_eq!(world.outcome(shared), Some(RunOutcome::Cancelled));
+}
+
+#[test]
+fn the_lineage_of_a_step_leads_through_cached_steps_and_leaves_out_the_others() {
+    let mut world = world();
+    let first = nightly(&mut world);
+    let data = ask(&mut world, step(first, "data"));
+    let chosen = ask(
+        &mut world,
+        SubmitStep {
+            needs: vec![data],
+            ..step(first, "chosen")
+        },
+    );
+    ask(
+        &mut world,
+        SubmitStep {
+            needs: vec![data],
+            ..step(first, "other")
+        },
+    );
+    let second = nightly(&mut world);
+    ask(&mut world, step(second, "chosen"));
+    let last = ask(
+        &mut world,
+        SubmitStep {
+            needs: vec![chosen],
+            ..step(second, "register")
+        },
+    );
+    assert_eq!(
+        world.state.pipelines().lineage(last),
+        [data, chosen, last].into()
+    );
+}
+
+#[test]
+fn a_pipeline_cannot_claim_that_a_model_is_served() {
+    let mut world = world();
+    let pipeline = nightly(&mut world);
+    let decide = DecideModel {
+        pipeline,
+        pipeline_name: "nightly".to_owned(),
+        model: ModelName::new("churn").unwrap(),
+        version: 1,
+        refusal: None,
+    };
+    world.accept(Command::DecideModel(decide.clone()));
+    assert_eq!(world.accept(Command::DecideModel(decide)), []);
+    assert_eq!(
+        world.state.pipelines().runs[&pipeline].decisions[0].outcome,
+        "kept"
+    );
+}

@@ -1,0 +1,349 @@
+//! Schedules: what starts their runs, and what keeps them from it.
+
+use super::deployments::{deploy, model, request};
+use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec};
+use crate::fixtures::*;
+use coordinator_core::model::*;
+use coordinator_core::state::commands::*;
+use coordinator_core::state::{Command, ScheduleKey};
+
+const SECOND: u64 = 1_000_000;
+
+fn user(name: &str) -> UserName {
+    UserName::new(name).unwrap()
+}
+
+fn give_token(world: &mut World, name: &str, expires_us: Option<u64>) {
+    let token = Token {
+        id: format!("token-{name}"),
+        user: user(name),
+        tenant: TenantName::default_tenant(),
+        role: Role::Member,
+        created_us: 0,
+        expires_us,
+        revoked: false,
+        created_by: None,
+    };
+    let hash = blake3::hash(name.as_bytes()).to_hex().to_string();
+    world.accept(Command::CreateToken(CreateToken { hash, token }));
+}
+
+fn key(name: &str) -> ScheduleKey {
+    let (tenant, name) = (
+        TenantName::default_tenant(),
+        ScheduleName::new(name).unwrap(),
+    );
+    ScheduleKey { tenant, name }
+}
+
+fn set(name: &str, change: impl FnOnce(&mut Triggers)) -> Command {
+    let mut triggers = Triggers {
+        cron: Some(CronTrigger {
+            expression: "@daily".to_owned(),
+            missed: Missed::Once,
+        }),
+        data: None,
+        alerts: Vec::new(),
+        after_pipeline: None,
+        time_zone: "UTC".to_owned(),
+        overlap: Overlap::Refuse,
+        most_failures: 2,
+    };
+    change(&mut triggers);
+    let mut spec = pipeline_spec(name);
+    spec.command.push("--day={date}".to_owned());
+    Command::SetSchedule(SetSchedule {
+        key: key(name),
+        spec: Box::new(spec),
+        triggers: Box::new(triggers),
+        user: user("ana"),
+        users_tenant: TenantName::default_tenant(),
+        role: Role::Member,
+    })
+}
+
+/// A world with the schedule `nightly` of ana, whose token ends after a day.
+fn world(change: impl FnOnce(&mut Triggers)) -> World {
+    let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
+    give_token(&mut world, "ana", Some(86_400 * SECOND));
+    world.accept(set("nightly", change));
+    world
+}
+
+fn nightly(world: &World) -> &Schedule {
+    world.state.schedule(&key("nightly")).unwrap()
+}
+
+fn change(change: ScheduleChange) -> Command {
+    Command::ChangeSchedule(ChangeSchedule {
+        key: key("nightly"),
+        change,
+    })
+}
+
+/// Lets times pass, and proposes them twice, as two leaders might.
+fn pass(world: &mut World, missed: u64, is_punctual: bool) {
+    let after_us = nightly(world).handled_us;
+    let missed_us = (1..=missed)
+        .map(|number| world.now_us + number * SECOND)
+        .collect();
+    world.now_us += (missed + 1) * SECOND;
+    let punctual_us = is_punctual.then_some(world.now_us);
+    let times = Command::NoteTimes(NoteTimes {
+        key: key("nightly"),
+        after_us,
+        missed_us,
+        punctual_us,
+    });
+    world.accept(times.clone());
+    assert_eq!(world.accept(times), []);
+}
+
+/// Proposes the next start twice. Answers with the run that is under way then.
+fn start(world: &mut World) -> Option<RunId> {
+    if let Some(due) = nightly(world).due.front().cloned() {
+        let local_time = "2027-03-28T03:00:00+02:00".to_owned();
+        let start = Command::StartScheduled(StartScheduled {
+            key: key("nightly"),
+            due,
+            local_time,
+        });
+        world.accept(start.clone());
+        assert_eq!(world.accept(start), []);
+    }
+    nightly(world).current
+}
+
+#[test]
+fn missed_times_are_skipped_or_run_once_or_all_run() {
+    for (missed, is_punctual, starts) in [
+        (Missed::Skip, false, 0),
+        (Missed::Skip, true, 1),
+        (Missed::Once, false, 1),
+        (Missed::Once, true, 1),
+        (Missed::All, false, 3),
+        (Missed::All, true, 4),
+    ] {
+        let mut world = world(|triggers| triggers.cron.as_mut().unwrap().missed = missed);
+        pass(&mut world, 3, is_punctual);
+        let mut runs = Vec::new();
+        while let Some(run) = start(&mut world) {
+            assert_eq!(
+                world.run(run).spec.command.last().unwrap(),
+                "--day=2027-03-28"
+            );
+            finish(&mut world, run, SUCCESS);
+            runs.push(run);
+        }
+        assert_eq!(runs.len(), starts, "{missed:?} {is_punctual}");
+        assert_eq!(nightly(&world).history.len(), 3 + usize::from(is_punctual));
+    }
+}
+
+#[test]
+fn a_start_during_a_run_is_refused_or_queued_or_replaces_it_and_two_never_run_at_once() {
+    for (overlap, is_stopped, follows) in [
+        (Overlap::Refuse, false, false),
+        (Overlap::Queue, false, true),
+        (Overlap::Replace, true, true),
+    ] {
+        let mut world = world(|triggers| triggers.overlap = overlap);
+        pass(&mut world, 0, true);
+        let first = start(&mut world).unwrap();
+        world.plan_and_place();
+        pass(&mut world, 0, true);
+        assert_eq!(start(&mut world), Some(first));
+        assert_eq!(
+            world.run(first).cancelled.is_some(),
+            is_stopped,
+            "{overlap:?}"
+        );
+        world.end(
+            first,
+            0,
+            if is_stopped {
+                EndKind::Stopped
+            } else {
+                SUCCESS
+            },
+        );
+        assert_eq!(start(&mut world).is_some(), follows, "{overlap:?}");
+        assert_eq!(nightly(&world).failures, 0);
+    }
+}
+
+#[test]
+fn failures_and_refusals_in_a_row_stop_a_schedule_until_it_is_resumed() {
+    let mut world = world(|_| {});
+    for kind in [FAILURE, SUCCESS, FAILURE] {
+        pass(&mut world, 0, true);
+        let run = start(&mut world).unwrap();
+        finish(&mut world, run, kind);
+    }
+    assert_eq!(world.state.must_pause(nightly(&world), world.now_us), None);
+    world.set_policy(|policy| {
+        drop(
+            policy
+                .required_tags
+                .insert("project".to_owned(), Vec::new()),
+        )
+    });
+    pass(&mut world, 0, true);
+    assert_eq!(start(&mut world), None, "each start is admitted anew");
+    let reason = world.state.must_pause(nightly(&world), world.now_us);
+    assert_eq!(
+        reason.as_deref(),
+        Some("its last 2 runs failed: refused: required cost tag missing: project")
+    );
+
+    world.apply_entry(Entry {
+        stamp_us: world.now_us,
+        actor: LEADER.to_owned(),
+        idempotency_key: None,
+        command: change(ScheduleChange::Pause { reason }),
+    });
+    assert_eq!(world.state.alerts(&|_| true)[0].owner, user("ana"));
+    assert_eq!(world.state.alerts(&|_| false), []);
+    world.refuse(change(ScheduleChange::Start));
+    world.accept(change(ScheduleChange::Resume));
+    assert_eq!(
+        (
+            nightly(&world).failures,
+            world.state.alerts(&|_| true).len()
+        ),
+        (0, 0)
+    );
+}
+
+#[test]
+fn a_schedule_starts_nothing_for_an_owner_without_access_and_can_be_taken_over() {
+    let mut world = world(|_| {});
+    give_token(&mut world, "eve", None);
+    world.now_us = 86_400 * SECOND;
+    pass(&mut world, 0, true);
+    assert_eq!(start(&mut world), None);
+    world.accept(change(ScheduleChange::Pause { reason: None }));
+    world.refuse(change(ScheduleChange::Resume));
+
+    let home = TenantName::default_tenant();
+    world.accept(change(ScheduleChange::TakeOver {
+        user: user("eve"),
+        users_tenant: home.clone(),
+    }));
+    world.accept(change(ScheduleChange::Start));
+    let run = start(&mut world).unwrap();
+    assert_eq!(world.run(run).user, user("eve"));
+    assert!(world.state.succeeds(run, &user("ana"), &home));
+    assert!(!world.state.succeeds(run, &user("bob"), &home));
+}
+
+#[test]
+fn a_change_of_data_starts_one_run_and_is_not_lost_during_another() {
+    let address = "/data/churn.parquet".to_owned();
+    let mut world = world(|triggers| {
+        triggers.data = Some(DataTrigger {
+            address,
+            every_ms: 1_000,
+        })
+    });
+    let begin_check = |world: &mut World| {
+        world.now_us += SECOND;
+        world.accept(Command::CheckData(CheckData {
+            key: key("nightly"),
+        }));
+        assert_eq!(
+            world.accept(Command::CheckData(CheckData {
+                key: key("nightly")
+            })),
+            []
+        );
+    };
+    let find = |world: &mut World, found: Option<&str>| {
+        let (run, fingerprint) = (nightly(world).check.run.unwrap(), found.map(str::to_owned));
+        finish(world, run, SUCCESS);
+        world.accept(Command::NoteFingerprint(NoteFingerprint {
+            key: key("nightly"),
+            run,
+            fingerprint,
+        }));
+        nightly(world).due.len()
+    };
+    for found in [Some("a"), Some("a"), None, Some("a")] {
+        begin_check(&mut world);
+        assert_eq!(find(&mut world, found), 0);
+    }
+    begin_check(&mut world);
+    pass(&mut world, 0, true);
+    let by_cron = start(&mut world).unwrap();
+    assert_eq!(find(&mut world, Some("b")), 0);
+    finish(&mut world, by_cron, SUCCESS);
+    begin_check(&mut world);
+    assert_eq!(find(&mut world, Some("b")), 1);
+}
+
+#[test]
+fn a_pipeline_that_succeeds_starts_those_that_follow_it_and_none_may_follow_itself() {
+    let mut world = world(|triggers| triggers.after_pipeline = Some("load".to_owned()));
+    for (name, kind, due) in [
+        ("load", FAILURE, 0),
+        ("other", SUCCESS, 0),
+        ("load", SUCCESS, 1),
+    ] {
+        let run = world.submit(pipeline_spec(name));
+        finish(&mut world, run, kind);
+        assert_eq!(nightly(&world).due.len(), due);
+    }
+    for first in ["load", "nightly"] {
+        let refusal = world.refuse(set("load", |triggers| {
+            triggers.after_pipeline = Some(first.to_owned())
+        }));
+        assert!(
+            refusal.message.contains("would start itself"),
+            "{refusal:?}"
+        );
+    }
+}
+
+#[test]
+fn an_alert_starts_a_run_when_it_begins_and_not_while_it_lasts() {
+    let mut world = world(|_| {});
+    let on_alert = || {
+        set("nightly", |triggers| {
+            (triggers.alerts, triggers.overlap) = (vec!["churn".to_owned()], Overlap::Queue);
+        })
+    };
+    world.refuse(on_alert());
+    world.accept(deploy(request(1)));
+    world.accept(on_alert());
+    let drift = |columns: &[&str]| {
+        let columns = columns.iter().map(|&column| column.to_owned()).collect();
+        Command::NoteDrift(NoteDrift {
+            model: model("churn"),
+            version: 1,
+            columns,
+        })
+    };
+    let accuracy = |live: Option<f64>| {
+        let fallen = live.map(|live| FallenAccuracy {
+            live,
+            expected: 0.9,
+        });
+        Command::NoteAccuracy(NoteAccuracy {
+            model: model("churn"),
+            version: 1,
+            fallen,
+        })
+    };
+    for (command, due) in [
+        (drift(&["age"]), 1),
+        (drift(&["age", "city"]), 1),
+        (drift(&[]), 1),
+        (accuracy(Some(0.6)), 2),
+        (accuracy(Some(0.5)), 2),
+        (accuracy(None), 2),
+    ] {
+        world.accept(command);
+        assert_eq!(nightly(&world).due.len(), due);
+    }
+    assert_eq!(nightly(&world).due[0].cause, "churn v1 drifts in age");
+}

@@ -1,0 +1,135 @@
+//! Drives schedules: notes their times, checks their data, starts their runs, and pauses those that cannot go on.
+
+use super::LEADER;
+use crate::cron::Calendar;
+use crate::driver::DriverHandle;
+use coordinator_core::model::{FINGERPRINT_TAG, RunId, RunOutcome, RunPhase, Schedule};
+use coordinator_core::state::commands::{
+    ChangeSchedule, CheckData, NoteFingerprint, NoteTimes, ScheduleChange, StartScheduled,
+};
+use coordinator_core::state::{Command, ScheduleKey, State};
+use coordinator_tracking::Tracking;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The result of a check that has not arrived this long after its end is lost.
+const RESULT_WITHIN_US: u64 = 600 * 1_000_000;
+/// Longest fingerprint that enters the log. The tag is written by a user's run.
+const LONGEST_FINGERPRINT: usize = 128;
+
+pub async fn run(driver: DriverHandle) {
+    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let now_us = crate::now_us();
+        let commands: Vec<Command> = driver.read(|state| {
+            let next = |(key, schedule)| next_command(state, key, schedule, now_us);
+            state.schedules().filter_map(next).collect()
+        });
+        // Together, so that they share one write to the disk.
+        futures::future::join_all(
+            commands
+                .into_iter()
+                .map(|command| propose(&driver, command)),
+        )
+        .await;
+    }
+}
+
+async fn propose(driver: &DriverHandle, command: Command) {
+    if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
+        tracing::warn!(%error, "a schedule could not be advanced; the next look tries again");
+    }
+}
+
+/// What is to be done with a schedule now.
+fn next_command(
+    state: &State,
+    key: ScheduleKey,
+    schedule: &Schedule,
+    now_us: u64,
+) -> Option<Command> {
+    if schedule.paused.is_some() {
+        return None;
+    }
+    let calendar = Calendar::of(&schedule.triggers).map_err(|refusal| refusal.message);
+    let calendar = match state.must_pause(schedule, now_us).map_or(calendar, Err) {
+        Ok(calendar) => calendar,
+        Err(reason) => {
+            let change = ScheduleChange::Pause {
+                reason: Some(reason.chars().take(1_000).collect()),
+            };
+            return Some(Command::ChangeSchedule(ChangeSchedule { key, change }));
+        }
+    };
+    if let Some(due) = state.startable(schedule) {
+        let (due, local_time) = (due.clone(), calendar.local(due.at_us));
+        return Some(Command::StartScheduled(StartScheduled {
+            key,
+            due,
+            local_time,
+        }));
+    }
+    let passed = calendar.passed(schedule.handled_us, now_us);
+    if passed.punctual_us.is_some() || !passed.missed_us.is_empty() {
+        return Some(Command::NoteTimes(NoteTimes {
+            key,
+            after_us: schedule.handled_us,
+            missed_us: passed.missed_us,
+            punctual_us: passed.punctual_us,
+        }));
+    }
+    schedule
+        .wants_check(now_us)
+        .then_some(Command::CheckData(CheckData { key }))
+}
+
+/// Brings the results of checks from the tracking store into the log. It is a loop of its own, so that a store which is
+/// down delays no cron time.
+pub async fn collect_checks(driver: DriverHandle, tracking: Tracking) {
+    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        for (key, run, succeeded_us) in driver.read(ended_checks) {
+            let mut fingerprint = None;
+            if let Some(succeeded_us) = succeeded_us {
+                let Ok(tracked) = tracking.run(&run.to_string()).await else {
+                    continue;
+                };
+                fingerprint =
+                    tracked.and_then(|mut tracked| tracked.summary.tags.remove(FINGERPRINT_TAG));
+                fingerprint = fingerprint.filter(|found| found.len() <= LONGEST_FINGERPRINT);
+                if fingerprint.is_none() && crate::now_us() < succeeded_us + RESULT_WITHIN_US {
+                    continue;
+                }
+            }
+            propose(
+                &driver,
+                Command::NoteFingerprint(NoteFingerprint {
+                    key,
+                    run,
+                    fingerprint,
+                }),
+            )
+            .await;
+        }
+    }
+}
+
+/// Checks that have ended and whose result is not in the log, each with the time at which it succeeded.
+fn ended_checks(state: &State) -> Vec<(ScheduleKey, RunId, Option<u64>)> {
+    let ended = state.schedules().filter_map(|(key, schedule)| {
+        let run = schedule.check.run.filter(|_| schedule.check.is_open)?;
+        let RunPhase::Ended { outcome, at_us } = &state.runs().get(&run)?.phase else {
+            return None;
+        };
+        Some((
+            key,
+            run,
+            (*outcome == RunOutcome::Succeeded).then_some(*at_us),
+        ))
+    });
+    ended.collect()
+}

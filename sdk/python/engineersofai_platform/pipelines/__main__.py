@@ -1,0 +1,45 @@
+"""The program of a pipeline's own run, which `platform pipelines run` submits."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from .._errors import PlatformError
+from . import script
+from .declaring import Pipeline
+
+
+def main() -> None:
+    """Calls the pipeline that is named. Without a name it runs the script, and then the pipeline if the script has not."""
+    parser = argparse.ArgumentParser(prog="python -m engineersofai_platform.pipelines", allow_abbrev=False)
+    parser.add_argument("--name")
+    parser.add_argument("--fresh", action="store_true")
+    parser.add_argument("--param", action="append", default=[])
+    parser.add_argument("script")
+    parser.add_argument("arguments", nargs=argparse.REMAINDER)
+    given = parser.parse_args()
+    script.command_line.is_fresh = given.fresh
+    script.command_line.parameters = dict(pair.split("=", 1) for pair in given.param)
+    module = script.as_main(given.script, given.arguments)
+    if given.name:
+        script.define(module)
+    else:
+        tree = script.parsed(given.script)
+        exec(compile(tree, str(module.__file__), "exec", dont_inherit=True), vars(module))
+        if script.command_line.was_called or any(map(script.is_main_guard, tree.body)):
+            return
+    pipelines = {name: one for name, one in vars(module).items() if isinstance(one, Pipeline)}
+    own = [name for name, one in pipelines.items() if one.__module__ == "__main__"]
+    name = given.name or next(iter(own), None)
+    if name not in pipelines:
+        raise PlatformError(f"{given.script} has no pipeline {name!r}; it has {', '.join(pipelines) or 'none'}")
+    pipelines[name]()
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except PlatformError as error:
+        # The message is meant for the user. The frames of this package would only bury it.
+        sys.exit(f"error: {error}")

@@ -1,0 +1,55 @@
+"""The program of the run by which a schedule checks its data: it records the fingerprint as a tag."""
+
+from __future__ import annotations
+
+import sys
+
+from .._errors import PlatformError
+from .._starting import training_run
+from . import script
+from .fingerprints import digest, fingerprint, shown
+from .values import Encoder, text_of
+
+# `FINGERPRINT_TAG` of the coordinator.
+TAG = "data.fingerprint"
+
+
+def of_function(path: str, name: str) -> str:
+    """The hash of what a function returns, such as a table's number of rows and time of last change."""
+    module = script.as_main(path, [])
+    script.define(module)
+    if not callable(getattr(module, name, None)):
+        raise PlatformError(f"{path} has no function {name!r}")
+    value = getattr(module, name)()
+    if value is None:
+        raise PlatformError(f"{name} returns nothing; return a value that changes with the data")
+    return digest(text_of(_AsText(None).encode(value)))
+
+
+class _AsText(Encoder):
+    """Rows of databases and their decimals are known by their text. That of a table leaves out most rows."""
+
+    def store(self, value: object) -> str:
+        if hasattr(value, "to_csv"):
+            return str(value.to_csv())
+        if hasattr(value, "tolist"):
+            return repr(value.tolist())
+        if " at 0x" in repr(value):
+            raise PlatformError(f"{value!r} says nothing of the data; return numbers, texts, dates or rows of them")
+        return repr(value)
+
+
+def main(address: str) -> None:
+    """Takes the fingerprint of a path, a URL, or `FILE.py:FUNCTION`."""
+    path, _, name = address.rpartition(":")
+    with training_run(system_metrics_seconds=0) as run:
+        found = of_function(path, name) if path.endswith(".py") else fingerprint(address)
+        run.set_tags({TAG: found})
+        print(f"{shown(address)} has the fingerprint {found}")
+
+
+if __name__ == "__main__":
+    try:
+        main(sys.argv[1])
+    except PlatformError as error:
+        sys.exit(f"error: {error}")

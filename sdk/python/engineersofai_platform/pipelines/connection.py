@@ -1,0 +1,128 @@
+"""The API as a pipeline uses it: each request is repeated until it is answered, for a leader may die at any time."""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import shutil
+import tempfile
+import threading
+import time
+
+from .. import _http, _settings
+from .._errors import PlatformError, say
+from .._files import sha256_of
+from .results import StoredResult
+from .saving import DOCUMENT, RESULT_TAG
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any, Optional, TypeVar
+
+    T = TypeVar("T")
+
+# A coordinator that is away for longer has let the run's lease end anyway; this bounds a store that stays down.
+PATIENCE_SECONDS = 3600.0
+FIRST_PAUSE_SECONDS, LONGEST_PAUSE_SECONDS = 0.1, 5.0
+
+
+class Refusal(PlatformError):
+    """The platform has said no."""
+
+    def __init__(self, refused: _http.Refused) -> None:
+        allowed = refused.body.get("allowed")
+        super().__init__(refused.message + (f"; allowed: {allowed}" if allowed else ""))
+        self.status = refused.status
+
+
+class Connection:
+    """One connection for each thread, and a folder for files on their way."""
+
+    def __init__(self) -> None:
+        server = _settings.server()
+        if server is None:
+            raise PlatformError("this run cannot reach the platform; start it with: platform pipelines run FILE:NAME")
+        self._server = server
+        self._own = threading.local()
+        self.folder = tempfile.mkdtemp(prefix="platform-pipeline-")
+        atexit.register(shutil.rmtree, self.folder, ignore_errors=True)
+
+    def _patiently(self, request: Callable[[_http.Client], T]) -> T:
+        if not hasattr(self._own, "client"):
+            self._own.client = _http.Client(self._server)
+        until, pause = time.monotonic() + PATIENCE_SECONDS, FIRST_PAUSE_SECONDS
+        while True:
+            try:
+                return request(self._own.client)
+            except _http.Refused as refused:
+                raise Refusal(refused) from None
+            except _http.Unreachable as error:
+                if time.monotonic() >= until:
+                    raise PlatformError(f"no answer from the platform at {self._server.url}: {error}") from None
+                if pause == LONGEST_PAUSE_SECONDS:
+                    say(f"no answer from the platform ({error}); the pipeline waits", once=("unanswered", until))
+                self._own.client.try_another()
+                time.sleep(pause)
+                pause = min(2 * pause, LONGEST_PAUSE_SECONDS)
+
+    def get(self, path: str) -> dict[str, Any]:
+        """What is at a path."""
+        return self._patiently(lambda client: client.expect("GET", path))
+
+    def find(self, path: str) -> Optional[dict[str, Any]]:
+        """The same; None if there is nothing."""
+        try:
+            return self.get(path)
+        except Refusal as refusal:
+            if refusal.status != 404:
+                raise
+            return None
+
+    def post(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
+        """Makes a change once, however often it has to be sent."""
+        content, key = json.dumps(body).encode(), os.urandom(16).hex()
+        return self._patiently(lambda client: client.expect("POST", path, content, key=key))
+
+    def upload(self, folder: str, sha256: str) -> None:
+        """Stores the file of this name, unless the platform has it."""
+
+        def put(client: _http.Client) -> None:
+            if client.call("HEAD", f"/v1/blobs/{sha256}")[0] != 200:
+                with open(os.path.join(folder, sha256), "rb") as file:
+                    size = os.fstat(file.fileno()).st_size
+                    client.expect("PUT", f"/v1/blobs/{sha256}", file, size, "application/octet-stream")
+
+        self._patiently(put)
+
+    def fetch(self, sha256: str) -> str:
+        """The path of a stored file, which is downloaded once."""
+        path = os.path.join(self.folder, os.path.basename(sha256))
+
+        def download(client: _http.Client) -> None:
+            partial = f"{path}.{threading.get_ident()}"
+            with open(partial, "w+b") as file:
+                client.fetch(f"/v1/blobs/{_http.quoted(sha256)}", file)
+            if sha256_of(partial) != sha256:
+                raise _http.Unreachable("a result arrived damaged")
+            os.replace(partial, path)
+
+        if not os.path.exists(path):
+            self._patiently(download)
+        return path
+
+    def result(self, run: str, cached: bool, resources: dict[str, Any]) -> Optional[StoredResult]:
+        """The result of a run that has succeeded; None unless all of it is stored."""
+        tracked = self.find(f"/v1/tracking/{run}") or {}
+        folder, _, count = tracked.get("tags", {}).get(RESULT_TAG, "").partition(":")
+        stored = {one["path"]: one for one in tracked.get("artifacts", []) if one["path"].startswith(folder + "/")}
+        document = stored.get(f"{folder}/{DOCUMENT}")
+        if document is None or len(stored) < int(count):
+            return None
+        files = {one["sha256"]: one["size_bytes"] for one in stored.values()}
+        logged = tracked["metrics"].items()
+        metrics = {key: float(latest["value"]) for key, latest in logged if not key.startswith(("system/", "system."))}
+        is_in_run = _settings.platform_run() is not None
+        about = (run, metrics, tracked["params"], cached, resources)
+        return StoredResult({"$file": document["sha256"]}, files, self.fetch, is_in_run, *about)

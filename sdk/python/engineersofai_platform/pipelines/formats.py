@@ -1,0 +1,268 @@
+"""How each kind of value is written to one file, and read again as the same kind.
+
+Nothing is imported that the value's own module has not imported already, except the writer of Parquet.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+import sys
+
+from .._errors import PlatformError
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any, NamedTuple
+
+    class Format(NamedTuple):
+        """The ending of its files, whether it fits a value, how that is written and read, and whether reading runs code."""
+
+        ending: str
+        fits: Callable[[Any], bool]
+        write: Callable[[Any, str], object]
+        read: Callable[[str, Any], Any]
+        runs_code: bool
+else:
+    from collections import namedtuple
+
+    Format = namedtuple("Format", "ending fits write read runs_code")
+
+
+def _is(module: str, *names: str) -> Callable[[Any], bool]:
+    """A test for classes of a module, which cannot have instances unless it is loaded."""
+
+    def fits(value: Any) -> bool:
+        return any(isinstance(value, getattr(sys.modules.get(module), name, ())) for name in names)
+
+    return fits
+
+
+def _is_exactly(module: str, *names: str) -> Callable[[Any], bool]:
+    return lambda value: any(type(value) is getattr(sys.modules.get(module), name, None) for name in names)
+
+
+def _is_plain_table(value: Any) -> bool:
+    """Whether Parquet gives this DataFrame back as it is. Columns of lists, for one, would come back as arrays."""
+    if not _is_exactly("pandas", "DataFrame")(value) or value.attrs or getattr(value.index, "freq", None) is not None:
+        return False
+    import importlib.util
+
+    infer = sys.modules["pandas"].api.types.infer_dtype
+    names = list(value.columns)
+    if not names or not all(type(name) is str for name in names) or len(set(names)) < len(names):
+        return False
+    objects = (value[name] for name in names if value[name].dtype == object)
+    is_plain = all(infer(column) in ("string", "bytes", "date") for column in objects)
+    return is_plain and importlib.util.find_spec("pyarrow") is not None
+
+
+def _of(module: str) -> Any:
+    return importlib.import_module(module)
+
+
+def _write_bytes(value: bytes, path: str) -> None:
+    with open(path, "wb") as file:
+        file.write(value)
+
+
+def _read_bytes(path: str, kind: Any) -> bytes:
+    with open(path, "rb") as file:
+        return file.read()
+
+
+def _read_xgboost(path: str, kind: Any) -> Any:
+    model = kind()
+    model.load_model(bytearray(_read_bytes(path, kind)))
+    return model
+
+
+def _read_torch(path: str, kind: Any) -> Any:
+    torch = _of("torch")
+    return torch.load(path, map_location=None if torch.cuda.is_available() else "cpu", weights_only=False)
+
+
+def _read_keras(path: str, kind: Any) -> Any:
+    return _of("keras").saving.load_model(named(path, "model.keras"))
+
+
+def _write_pretrained(value: Any, path: str) -> None:
+    import tempfile
+
+    with tempfile.TemporaryDirectory(dir=os.path.dirname(path)) as folder:
+        value.save_pretrained(folder)
+        pack(folder, path)
+
+
+def _write_pickle(value: Any, path: str) -> None:
+    import pickle
+
+    with open(path, "wb") as file:
+        pickle.dump(value, file, protocol=5)
+
+
+def _read_pickle(path: str, kind: Any) -> Any:
+    import pickle
+
+    with open(path, "rb") as file:
+        return pickle.load(file)
+
+
+# The first that fits and can write the value is taken.
+FORMATS = {
+    "bytes": Format("bin", lambda value: type(value) is bytes, _write_bytes, _read_bytes, False),
+    "pandas": Format(
+        "parquet",
+        _is_plain_table,
+        lambda value, path: value.to_parquet(path, engine="pyarrow"),
+        lambda path, kind: _of("pandas").read_parquet(path),
+        False,
+    ),
+    "polars": Format(
+        "parquet",
+        _is_exactly("polars", "DataFrame"),
+        lambda value, path: value.write_parquet(path),
+        lambda path, kind: _of("polars").read_parquet(path),
+        False,
+    ),
+    "arrow": Format(
+        "parquet",
+        _is_exactly("pyarrow", "Table"),
+        lambda value, path: _of("pyarrow.parquet").write_table(value, path),
+        lambda path, kind: _of("pyarrow.parquet").read_table(path),
+        False,
+    ),
+    "numpy": Format(
+        "npy",
+        _is_exactly("numpy", "ndarray"),
+        lambda value, path: _of("numpy").save(path, value, allow_pickle=False),
+        lambda path, kind: _of("numpy").load(path),
+        False,
+    ),
+    "xgboost": Format(
+        "ubj",
+        _is_exactly("xgboost", "Booster", "XGBClassifier", "XGBRegressor", "XGBRanker"),
+        lambda value, path: value.save_model(path),
+        _read_xgboost,
+        True,
+    ),
+    "lightgbm": Format(
+        "txt",
+        _is_exactly("lightgbm", "Booster"),
+        lambda value, path: value.save_model(path),
+        lambda path, kind: _of("lightgbm").Booster(model_file=path),
+        False,
+    ),
+    "onnx": Format(
+        "onnx",
+        _is_exactly("onnx", "ModelProto"),
+        lambda value, path: _write_bytes(value.SerializeToString(), path),
+        lambda path, kind: _of("onnx").load_from_string(_read_bytes(path, kind)),
+        False,
+    ),
+    "transformers": Format(
+        "tar",
+        lambda value: type(value).__module__.startswith("transformers.models.") and hasattr(value, "save_pretrained"),
+        _write_pretrained,
+        lambda path, kind: kind.from_pretrained(unpacked(path, "model")),
+        True,
+    ),
+    "keras": Format("keras", _is("keras", "Model"), lambda value, path: value.save(path), _read_keras, True),
+    "torch": Format(
+        "pt",
+        lambda value: _is("torch.nn", "Module")(value) or _is("torch", "Tensor")(value) or _is_state_dict(value),
+        lambda value, path: _of("torch").save(value, path),
+        _read_torch,
+        True,
+    ),
+    "joblib": Format(
+        "joblib",
+        _is("sklearn.base", "BaseEstimator"),
+        lambda value, path: _of("joblib").dump(value, path),
+        lambda path, kind: _of("joblib").load(path),
+        True,
+    ),
+    "pickle": Format("pkl", lambda value: True, _write_pickle, _read_pickle, True),
+}
+# Formats that are read by a method of the value's class.
+_NEED_CLASS = ("xgboost", "transformers")
+
+
+def _is_state_dict(value: Any) -> bool:
+    return isinstance(value, dict) and any(map(_is("torch", "Tensor"), value.values()))
+
+
+def write(value: Any, folder: str) -> tuple[str, dict[str, str]]:
+    """Writes a value into an empty folder. Gives the file, and what `read` needs to know."""
+    failure = None
+    for name, format in FORMATS.items():
+        if format.fits(value):
+            path = os.path.join(folder, f"value.{format.ending}")
+            try:
+                format.write(value, path)
+            except (OSError, PlatformError):
+                raise
+            except Exception as error:  # each library has its own errors for what its format cannot hold
+                failure = error
+                continue
+            kind = type(value)
+            by_class = {"class": f"{kind.__module__}:{kind.__qualname__}"} if name in _NEED_CLASS else {}
+            return path, {"format": name, **by_class}
+    raise PlatformError(
+        f"a {type(value).__name__} cannot be passed between steps: {failure}; allowed is what pickle can write"
+    )
+
+
+def read(path: str, about: dict[str, Any]) -> Any:
+    """The value in a file."""
+    module, _, name = about.get("class", "").partition(":")
+    return FORMATS[about["format"]].read(path, getattr(_of(module), name) if module else None)
+
+
+def pack(folder: str, path: str) -> None:
+    """Writes a folder as a tar file whose bytes depend on its content alone."""
+    import tarfile
+
+    def plain(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+        entry.mtime = entry.uid = entry.gid = 0
+        entry.uname = entry.gname = ""
+        entry.mode = 0o755 if entry.mode & 0o100 else 0o644
+        return entry
+
+    with tarfile.open(path, "w", dereference=True) as archive:
+        archive.add(folder, ".", filter=plain)
+
+
+def _place(path: str, name: str) -> str:
+    """Where the content of a stored file appears under a name."""
+    os.makedirs(path + ".d", exist_ok=True)
+    name = os.path.basename(name)
+    return os.path.join(path + ".d", name if name.strip(".") else "value")
+
+
+def named(path: str, name: str) -> str:
+    """A stored file under its own name: programs judge files by their endings."""
+    place = _place(path, name)
+    if not os.path.exists(place):
+        os.link(path, place)
+    return place
+
+
+def unpacked(path: str, name: str) -> str:
+    """The folder that `pack` has written."""
+    import tarfile
+
+    place = _place(path, name)
+    if not os.path.isdir(place):
+        with tarfile.open(path) as archive:
+            for entry in archive:
+                is_within = not os.path.isabs(entry.name) and ".." not in entry.name.split("/")
+                if not is_within or not (entry.isfile() or entry.isdir()):
+                    raise PlatformError(
+                        f"the stored folder {name!r} holds {entry.name!r}, which no folder of a step has"
+                    )
+            # Pythons without filters get the same by the check above.
+            filtered: dict[str, Any] = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
+            archive.extractall(place, **filtered)
+    return place

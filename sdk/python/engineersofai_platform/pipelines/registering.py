@@ -1,0 +1,46 @@
+"""`result.register(...)`: a step, so that the pipeline's own run never holds a model."""
+
+from __future__ import annotations
+
+from .. import _models, _process, _settings
+from .._errors import PlatformError
+from .._registered import ModelVersion
+from .._starting import training_run
+from .declaring import Step
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+# A large model has its version when its files are uploaded.
+VERSION_SECONDS = 3600.0
+# What is needed to load the model again. A GPU is not.
+_SAME_AS_IN_TRAINING = ("image", "requirements_path", "memory_mib", "pool", "tags")
+
+
+def register(
+    model: Any, name: str, metrics: dict[str, float], params: dict[str, Any], options: dict[str, Any]
+) -> Optional[int]:
+    """Registers a model in a run that has the metrics of its training, by which a deployment is judged."""
+    with training_run(params=params) as run:
+        run.log_metrics(metrics)
+        version = run.register_model(model, name, **options)
+        if not _settings.agent_sends():
+            return version.version
+        if version.wait(VERSION_SECONDS) is None:
+            raise PlatformError(f"model {name!r} got no version within {VERSION_SECONDS:g} s")
+        return version.version
+
+
+def registered(result: Any, name: str, options: dict[str, Any], resources: dict[str, Any]) -> ModelVersion:
+    """Runs that step for a result."""
+    _models.check_name(name)
+    if _process.pipeline is None:
+        raise PlatformError(
+            "a result is registered within its pipeline; elsewhere use run.register_model(result.value)"
+        )
+    kept = {key: value for key, value in resources.items() if key in _SAME_AS_IN_TRAINING}
+    step = Step(register, kept, by_name=("name", "metrics", "params"))
+    done = step(result, name, dict(sorted(result.metrics.items())), result.params, options)
+    answer = {"version": done.value}
+    return ModelVersion(name, done.run, lambda seconds: answer)

@@ -1,0 +1,166 @@
+"""Runs a pipeline on the platform: each step is a run, and this process only holds references to their results."""
+
+from __future__ import annotations
+
+import collections
+import time
+
+from .. import _process
+from .._errors import PlatformError, say
+from .._starting import training_run
+from . import code, deploying, fingerprints, saving, script
+from .connection import Connection, Refusal
+from .requests import Requests
+from .results import Result, StepFailed, class_named, failure
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import inspect
+    from collections.abc import Callable, Iterable
+    from typing import Any, Optional
+
+    from .._deployments import Deployment
+    from .declaring import Call, Pipeline, Step
+
+# Runs of one `map` that are under way at once. The scheduler limits those that reserve something; the others would all
+# start on one node.
+MOST_RESERVING, MOST_OTHERS = 1000, 16
+_RESERVED = ("gpus", "gpu_share_milli", "cpu_milli", "memory_mib")
+
+
+class Remote:
+    """The driver."""
+
+    def __init__(self, pipeline: Pipeline, run: str) -> None:
+        self._pipeline = pipeline
+        self._run = run
+        self._connection = Connection()
+        self._spec = self._connection.get(f"/v1/runs/{run}")["spec"]
+        self._code: dict[Callable[..., Any], code.Code] = {}
+        # How often each step that is never cached has been called with each key.
+        self._repeats: collections.Counter[str] = collections.Counter()
+
+    def drive(self, arguments: inspect.BoundArguments) -> Any:
+        """Calls the pipeline's function."""
+        began = time.time()
+        with training_run(params=arguments.arguments) as self._tracked, _process.driving(self):
+            value = self._pipeline.function(*arguments.args, **arguments.kwargs)
+            try:
+                saving.save(self._tracked, value, began)
+            except PlatformError as error:
+                say(f"what the pipeline returns is not kept: {error}")
+        return value
+
+    def is_in_step(self) -> bool:
+        """Steps have processes of their own."""
+        return False
+
+    def deploy(self, asked: dict[str, Any]) -> Deployment:
+        """Deploys a model, and waits for the decision."""
+        return deploying.decide(self._connection, self._run, self._pipeline.name, asked)
+
+    def run(self, step: Step, calls: Iterable[Call], count: int) -> list[Result]:
+        """Gets the result of each call. After a failure it starts no more, and lets those end that have started."""
+        if step.function not in self._code:
+            self._code[step.function] = code.Code(step)
+        packages = code.packages(step.resources.get("requirements_path", self._spec.get("requirements_path")))
+        requests = Requests(step, self._code[step.function], packages, self._connection)
+        is_reserving = any(step.resources.get(name) for name in _RESERVED)
+        most = min(step.at_most or (MOST_RESERVING if is_reserving else MOST_OTHERS), MOST_RESERVING)
+        runs = _Runs(self._connection, self._run, step, count, self._tracked.log_progress)
+        for place, (args, kwargs) in enumerate(calls):
+            runs.wait_until(most - 1)
+            if runs.failure is not None:
+                break
+            runs.submit(place, self._completed(step, *requests.make(args, kwargs)))
+        runs.wait_until(0)
+        if runs.failure is not None:
+            raise runs.failure
+        return [runs.results[place] for place in range(count)]
+
+    def _completed(self, step: Step, request: dict[str, Any], is_data_known: bool) -> dict[str, Any]:
+        if not step.cache:
+            self._repeats[request["key"]] += 1
+            # Nor does it share a run with another pipeline.
+            request["key"] = fingerprints.digest(request["key"], self._run, self._repeats[request["key"]])
+        elif script.command_line.is_fresh or not is_data_known:
+            # An earlier attempt of this very run is no cache: it is where the pipeline was.
+            request["newer_than"] = self._run
+        tags = {key: value for key, value in self._pipeline.tags.items() if key not in self._spec["tags"]}
+        options = {**step.resources, "tags": {**tags, **step.resources.get("tags", {})}}
+        return {**request, "pipeline": self._pipeline.name, "options": options}
+
+
+class _Runs:
+    """The runs for the calls of one step."""
+
+    def __init__(
+        self, connection: Connection, pipeline: str, step: Step, count: int, progress: Callable[[int, int], None]
+    ) -> None:
+        self.results: dict[int, Result] = {}
+        self.failure: Optional[StepFailed] = None
+        self._connection = connection
+        self._path = f"/v1/pipelines/{pipeline}"
+        self._step = step
+        self._count = count
+        self._progress = progress
+        # The request of each run that is under way, and the calls that it answers. Equal calls share a run.
+        self._waiting: dict[str, tuple[dict[str, Any], list[int]]] = {}
+        # Runs that had succeeded when they were asked for, and runs that repeat one whose result was lost.
+        self._known: set[str] = set()
+        self._repeated: set[str] = set()
+
+    def submit(self, place: int, request: dict[str, Any]) -> str:
+        try:
+            view = self._connection.post(f"{self._path}/steps", request)
+        except Refusal as refusal:
+            raise PlatformError(f"step {request['name']} was refused: {refusal}") from None
+        run: str = view["run"]
+        if view["state"] == "succeeded":
+            self._known.add(run)
+        elif self._count == 1:
+            say(f"{view['name']}: {run}; follow it with: platform logs -f {run}")
+        self._waiting.setdefault(run, (request, []))[1].append(place)
+        return run
+
+    def wait_until(self, under_way: int) -> None:
+        while len(self._waiting) > under_way:
+            for view in self._connection.get(f"{self._path}/ended?among={','.join(self._waiting)}")["steps"]:
+                self._take(view, *self._waiting.pop(view["run"]))
+            if self._count > 1:
+                self._progress(len(self.results), self._count)
+
+    def _take(self, view: dict[str, Any], request: dict[str, Any], places: list[int]) -> None:
+        run, name = view["run"], view["name"]
+        if view["state"] != "succeeded":
+            say(f"{name}: {view['state']} ({run})")
+            self.failure = self.failure or self._failure(view)
+            return
+        result = self._connection.result(run, view["cached"], self._step.resources)
+        if result is not None:
+            self.results.update(dict.fromkeys(places, result))
+            say(f"{name}: {self._how(view)}")
+            self._known.discard(run)
+        elif run in self._repeated:
+            self.failure = self.failure or failure(f"step {name} has ended without a result in {run}", run, "", None)
+        else:
+            say(f"{name}: the result of {run} is not stored, so the step runs again")
+            self._repeated.update([self.submit(place, {**request, "newer_than": run}) for place in places])
+
+    def _how(self, view: dict[str, Any]) -> str:
+        if view["cached"]:
+            return f"from the cache ({view['run']})"
+        if view["run"] in self._known:
+            return f"done before ({view['run']})"
+        seconds = (view["ended_us"] - view.get("started_us", view["ended_us"])) / 1e6
+        return f"succeeded in {seconds:.1f} s ({view['run']})"
+
+    def _failure(self, view: dict[str, Any]) -> StepFailed:
+        run = view["run"]
+        tracked = self._connection.find(f"/v1/tracking/{run}") or {}
+        # The exception of an earlier attempt does not explain a later one that was killed.
+        has_raised = self._connection.get(f"/v1/runs/{run}").get("exit_code") == 1
+        kind = tracked.get("tags", {}).get(saving.ERROR_TAG, "") if has_raised else ""
+        how = "failed" if kind else f"{view['state']}: {view.get('detail')}"
+        message = f"step {view['name']} {how}; see its log with: platform logs {run}"
+        return failure(message, run, tracked.get("error") or "" if kind else "", class_named(kind))

@@ -1,0 +1,147 @@
+"""From a call of a step to the request for its run: the inputs, and the key by which an equal call is recognised."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import sys
+import tempfile
+from contextlib import nullcontext
+
+from .._errors import PlatformError, say
+from . import code, fingerprints, script
+from .step import INPUTS
+from .values import Encoder, text_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+    from .connection import Connection
+    from .declaring import Step
+
+# Longer arguments travel as a file. The command of a run is in the replicated state.
+LONGEST_CALL = 2048
+# What the server takes: data sources of a step, and bytes of a run's name.
+MOST_SOURCES, LONGEST_NAME = 100, 128
+# Resources that may change what a step computes. The server adds the image.
+_IN_KEY = ("gpus", "gpu_share_milli")
+
+
+class _Argument(Encoder):
+    """One argument, encoded and uploaded, with the data that it names."""
+
+    def __init__(self, value: Any, is_read: bool, connection: Connection) -> None:
+        self.value = value
+        self.data: dict[str, Optional[str]] = {}
+        self._is_read = is_read
+        with tempfile.TemporaryDirectory(dir=connection.folder) if _may_be_stored(value) else nullcontext() as folder:
+            super().__init__(folder)
+            self.expression = self.encode(value)
+            for sha256 in self.written:
+                connection.upload(str(folder), sha256)
+
+    def text(self, value: str) -> Any:
+        if self._is_read and fingerprints.names_data(value):
+            self._look_at(value)
+        return super().text(value)
+
+    def _look_at(self, address: str) -> None:
+        name = os.path.relpath(address, script.ROOT) if address.startswith(script.ROOT + os.sep) else address
+        try:
+            self.data[name] = fingerprints.fingerprint(address)
+        except PlatformError as error:
+            self.data[name] = None
+            say(f"{error}; steps that take it are not cached, unless they name the argument in by_name", once=name)
+
+
+def _may_be_stored(value: Any) -> bool:
+    return type(value) not in (type(None), bool, int, float, str)
+
+
+class Requests:
+    """Makes the requests for the calls of one `map`. What they share is encoded and looked at once."""
+
+    def __init__(self, step: Step, of_code: code.Code, packages: str, connection: Connection) -> None:
+        self._step = step
+        self._code = of_code
+        self._packages = packages
+        self._connection = connection
+        self._signature = inspect.signature(step.function)
+        self._last: dict[str, _Argument] = {}
+        unknown = sorted(step.by_name - self._signature.parameters.keys())
+        if unknown:
+            allowed = ", ".join(self._signature.parameters)
+            raise PlatformError(f"by_name of step {step.name} names {unknown[0]!r}; allowed are {allowed}")
+
+    def make(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[dict[str, Any], bool]:
+        """The request, and whether all of its data could be read."""
+        step = self._step
+        try:
+            bound = self._signature.bind(*args, **kwargs)
+        except TypeError as error:
+            raise TypeError(f"{step.name}(): {error}") from None
+        name = _run_name(step.name, bound.arguments)
+        bound.apply_defaults()
+        arguments = {name: self._argument(name, value) for name, value in bound.arguments.items()}
+        expressions = {self._marked(name): one.expression for name, one in arguments.items()}
+        call = text_of(expressions)
+        files = {sha256: size for one in arguments.values() for sha256, size in one.files.items()}
+        data = {address: found for one in arguments.values() for address, found in one.data.items()}
+        devices = [step.resources.get(name) for name in _IN_KEY]
+        key = fingerprints.digest(self._code.hash, self._packages, devices, call, text_of(sorted(data.items())))
+        if len(call) > LONGEST_CALL:
+            call = self._as_file(expressions, files)
+        sources = [*data.items(), *self._code.files.items()][:MOST_SOURCES]
+        request = {
+            "function": step.name,
+            "name": name,
+            "key": key,
+            "code": self._code.hash,
+            "command": _command(step, call),
+            "files": [{"path": f"{INPUTS}/{one}", "sha256": one, "size_bytes": files[one]} for one in sorted(files)],
+            "needs": list(dict.fromkeys(run for one in arguments.values() for run in one.needs)),
+            "data": [{"address": fingerprints.shown(address), "fingerprint": found} for address, found in sources],
+        }
+        return request, None not in data.values()
+
+    def _argument(self, name: str, value: Any) -> _Argument:
+        if name not in self._last or self._last[name].value is not value:
+            self._last[name] = _Argument(value, name not in self._step.by_name, self._connection)
+        return self._last[name]
+
+    def _marked(self, name: str) -> str:
+        """A parameter as `step.py` reads it: `*rest`, `**more`, `=by_keyword`, or its plain name."""
+        parameter = self._signature.parameters[name]
+        marks: dict[object, str] = {
+            parameter.VAR_POSITIONAL: "*",
+            parameter.VAR_KEYWORD: "**",
+            parameter.KEYWORD_ONLY: "=",
+        }
+        return marks.get(parameter.kind, "") + name
+
+    def _as_file(self, call: dict[str, Any], files: dict[str, int]) -> str:
+        with tempfile.TemporaryDirectory(dir=self._connection.folder) as folder:
+            sha256, size = Encoder(folder).in_file({"value": call})
+            self._connection.upload(folder, sha256)
+        files[sha256] = size
+        return text_of({"$file": sha256})
+
+
+def _command(step: Step, call: str) -> list[str]:
+    path = os.path.relpath(os.path.join(script.ROOT, getattr(sys.modules["__main__"], "__file__", "-")), script.ROOT)
+    target = f"{step.function.__module__}:{step.function.__qualname__}"
+    return ["python", "-m", f"{__package__}.step", path, target, call, *sys.argv[1:]]
+
+
+def _run_name(function: str, arguments: dict[str, Any]) -> str:
+    """The function with the arguments that can be read at a glance: `train(lr=0.1)`."""
+    shown = []
+    for name, value in arguments.items():
+        text = fingerprints.shown(value) if isinstance(value, str) else None
+        if isinstance(value, (bool, int, float)) or hasattr(value, "isoformat"):
+            text = str(value)
+        if text is not None and len(text) <= 32 and text.isprintable():
+            shown.append(f"{name}={text}")
+    name = f"{function}({', '.join(shown)})" if shown else function
+    return name if len(name.encode()) <= LONGEST_NAME else function

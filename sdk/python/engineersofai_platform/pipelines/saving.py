@@ -1,0 +1,79 @@
+"""Keeps what a function has returned as artifacts of its run."""
+
+from __future__ import annotations
+
+import os
+
+from . import script
+from .values import Encoder
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from .._runs import Run
+
+# Set after the last file of a result, to the folder of these artifacts and their number: `result:3`.
+RESULT_TAG = "step.result"
+# The class of the exception with which a step has failed, as `module:name`.
+ERROR_TAG = "step.error"
+DOCUMENT = "value.json"
+# File systems take their times from a clock that lags by a few milliseconds.
+_CLOCK_LAG_SECONDS = 0.05
+
+
+class _ResultEncoder(Encoder):
+    """Stores the files that a result names, because the folders of a run end with it."""
+
+    def __init__(self, folder: str, began: float) -> None:
+        super().__init__(folder)
+        self._began = began - _CLOCK_LAG_SECONDS
+        # Whether the result names something that may change although the name does not.
+        self.names_data = False
+
+    def text(self, value: str) -> Any:
+        is_there = len(value) < 4096 and value.strip("./") != "" and os.path.exists(value)
+        if is_there and self._is_scratch(value):
+            return self._content(value, "str")
+        self.names_data = self.names_data or "://" in value or is_there and os.path.isabs(value)
+        return super().text(value)
+
+    def path(self, value: os.PathLike[str]) -> Any:
+        return self._content(os.fspath(value), "path") if os.path.exists(value) else super().path(value)
+
+    def _is_scratch(self, path: str) -> bool:
+        """Whether this run has just written it, in a folder that does not outlive the run."""
+        import tempfile
+
+        real = os.path.realpath(path)
+        folders = (os.path.realpath(folder) + os.sep for folder in (script.ROOT, tempfile.gettempdir()))
+        return real.startswith(tuple(folders)) and os.stat(real).st_ctime >= self._began
+
+    def _content(self, path: str, kind: str) -> Any:
+        about = {"name": os.path.basename(os.path.abspath(path)), "as": kind}
+
+        def write(staging: str) -> tuple[str, dict[str, str]]:
+            from . import formats
+
+            if not os.path.isdir(path):
+                return path, {"format": "file", **about}
+            formats.pack(path, os.path.join(staging, "folder.tar"))
+            return os.path.join(staging, "folder.tar"), {"format": "folder", **about}
+
+        return self.keep(write, "path")
+
+
+def save(run: Run, value: Any, began: float) -> None:
+    """Records a result. `began` is when the function was called."""
+    encoder = _ResultEncoder(run._recorder.journal.files_folder, began)
+    document = {"value": encoder.encode(value)}
+    if value is None or encoder.names_data:
+        # What the step has made is outside the result, so that two equal results do not mean equal data.
+        document["run"] = run.id
+    own, _ = encoder.in_file(document)
+    attempt = os.environ.get("PLATFORM_ATTEMPT", "1")
+    folder = "result" if attempt == "1" else f"result-{attempt}"
+    for sha256, ending in encoder.written.items():
+        name = DOCUMENT if sha256 == own else sha256[:16] + (ending if ending[1:].isalnum() else "")
+        run._record_now("artifact", path=f"{folder}/{name}", sha256=sha256, size_bytes=encoder.files[sha256])
+    run.set_tags({RESULT_TAG: f"{folder}:{len(encoder.written)}"})

@@ -1,0 +1,119 @@
+"""The user's script: how its functions are defined in another process, and what the command line has said."""
+
+from __future__ import annotations
+
+import os
+import sys
+import types
+
+from .._errors import PlatformError
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import ast
+    import inspect
+    from typing import Any
+
+# The folder in which the run began. The script may leave it.
+ROOT = os.getcwd()
+
+_is_defining = False
+# A module that nobody refers to may lose its globals while its functions still run.
+_replaced: list[types.ModuleType] = []
+
+
+class _Defined(BaseException):
+    """The script calls a pipeline, so all of its steps are defined."""
+
+
+def stop_if_defining() -> None:
+    """Keeps a script that calls its pipeline at the top level from starting it again in each step."""
+    if _is_defining:
+        raise _Defined
+
+
+def is_main_guard(statement: ast.stmt) -> bool:
+    """Whether it is `if __name__ == "__main__":`."""
+    import ast
+
+    if not isinstance(statement, ast.If):
+        return False
+    return any(isinstance(node, ast.Constant) and node.value == "__main__" for node in ast.walk(statement.test))
+
+
+def parsed(path: str) -> ast.Module:
+    """A file of Python, in whatever encoding it declares."""
+    import ast
+
+    with open(path, "rb") as file:
+        return ast.parse(file.read(), path)
+
+
+def as_main(path: str, arguments: list[str]) -> types.ModuleType:
+    """An empty `__main__` for a script, so that pickles find its classes under the same name in every process."""
+    module = types.ModuleType("__main__")
+    module.__file__ = os.path.abspath(path)
+    _replaced.append(sys.modules["__main__"])
+    sys.modules["__main__"] = module
+    sys.argv = [path, *arguments]
+    sys.path.insert(0, os.path.dirname(module.__file__))
+    return module
+
+
+def define(module: types.ModuleType) -> None:
+    """Runs a script without its main guard, and only until it calls a pipeline."""
+    global _is_defining
+    path = str(module.__file__)
+    tree = parsed(path)
+    tree.body = [statement for statement in tree.body if not is_main_guard(statement)]
+    _is_defining = True
+    try:
+        exec(compile(tree, path, "exec", dont_inherit=True), vars(module))
+    except _Defined:
+        pass
+    finally:
+        _is_defining = False
+
+
+class CommandLine:
+    """What `platform pipelines run` has said."""
+
+    def __init__(self) -> None:
+        self.is_fresh = False
+        self.parameters: dict[str, str] = {}
+        self.was_called = False
+
+    def arguments(self, pipeline: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> inspect.BoundArguments:
+        """The arguments of a call. Parameters of the command line replace those of the script."""
+        import inspect
+
+        self.was_called = True
+        signature = inspect.signature(pipeline.function)
+        bound = signature.bind_partial(*args, **kwargs)
+        for name, text in self.parameters.items():
+            if name not in signature.parameters:
+                allowed = ", ".join(signature.parameters) or "none"
+                raise PlatformError(f"pipeline {pipeline.name} has no parameter {name!r}; allowed are {allowed}")
+            bound.arguments[name] = _value_of(text, signature.parameters[name])
+        bound.apply_defaults()
+        for name in signature.parameters:
+            if name not in bound.arguments:
+                raise PlatformError(f"pipeline {pipeline.name} needs {name!r}; give it with --param {name}=VALUE")
+        return bound
+
+
+def _value_of(text: str, parameter: inspect.Parameter) -> Any:
+    """JSON where it is that, else text. A parameter whose default or annotation is text stays text."""
+    import json
+
+    from .values import Decoder
+
+    try:
+        value = json.loads({"True": "true", "False": "false", "None": "null"}.get(text, text))
+    except ValueError:
+        return text
+    is_text = isinstance(parameter.default, str) or parameter.annotation in (str, "str")
+    return text if is_text and not isinstance(value, (str, dict)) else Decoder(None).decode(value)
+
+
+command_line = CommandLine()

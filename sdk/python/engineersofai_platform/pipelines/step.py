@@ -1,0 +1,97 @@
+"""The program of a step's run: defines the function, loads its arguments, calls it, and keeps the result.
+
+It needs no network. The node has put the inputs into the project folder, and its agent uploads the result.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+import sys
+import time
+
+from .. import _process
+from .._errors import PlatformError
+from .._starting import lending, training_run
+from . import saving, script
+from .values import Decoder
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+# Where the node puts the files of the arguments, each under its SHA-256.
+INPUTS = ".platform-inputs"
+
+
+def _function(path: str, arguments: list[str], target: str) -> Callable[..., Any]:
+    module_name, _, name = target.partition(":")
+    main = script.as_main(path, arguments)
+    if module_name == "__main__":
+        script.define(main)
+    else:
+        # The step's image may lack what the script imports. The script is run only for a pickle that needs its classes.
+        def define_late(wanted: str) -> Any:
+            if wanted.startswith("__"):
+                raise AttributeError(wanted)
+            del vars(main)["__getattr__"]
+            script.define(main)
+            return getattr(main, wanted)
+
+        vars(main)["__getattr__"] = define_late
+    found: Any = importlib.import_module(module_name)
+    for part in name.split("."):
+        found = getattr(found, part, None)
+    if found is None:
+        raise PlatformError(f'{path} does not define {name} outside of `if __name__ == "__main__"`; move it there')
+    function: Callable[..., Any] = getattr(found, "function", found)
+    return function
+
+
+def main(path: str, target: str, call: str, *arguments: str) -> int:
+    """Runs one step; an exit code. `arguments` are those with which the pipeline's script was started."""
+    run = training_run()
+    try:
+        function = _function(path, list(arguments), target)
+        inputs = Decoder(lambda sha256: os.path.join(script.ROOT, INPUTS, sha256))
+        given = inputs.decode(json.loads(call))
+        run.log_params({name.lstrip("="): value for name, value in given.items() if _is_simple(value)})
+        args, kwargs = _call_of(given)
+        began = time.time()
+        with lending(run):
+            value = function(*args, **kwargs)
+        saving.save(run, value, began)
+    except (Exception, SystemExit) as error:
+        # Also `sys.exit(0)`: a step that has no result has not succeeded.
+        error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
+        told = _process.traceback_of(error)
+        sys.stderr.write(told)
+        run.set_tags({saving.ERROR_TAG: f"{type(error).__module__}:{type(error).__qualname__}"})
+        run.close("failed", told)
+        return 1
+    run.close()
+    return 0
+
+
+def _call_of(given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """Positional and keyword arguments, of values by parameter. `inspect` would take as long to import as the rest."""
+    args: list[Any] = []
+    kwargs: dict[str, Any] = {}
+    for name, value in given.items():
+        if name.startswith("**"):
+            kwargs.update(value)
+        elif name.startswith("="):
+            kwargs[name[1:]] = value
+        else:
+            args += value if name.startswith("*") else [value]
+    return args, kwargs
+
+
+def _is_simple(value: Any) -> bool:
+    return isinstance(value, (bool, int, float, str)) or hasattr(value, "isoformat")
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

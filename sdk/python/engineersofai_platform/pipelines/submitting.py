@@ -1,0 +1,43 @@
+"""A pipeline that is called on a laptop: the program `platform` submits it, and shows its log until it ends."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+
+from .._errors import PlatformError, say
+from .._sweeps import program
+from .connection import Connection
+from .values import Encoder, text_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import inspect
+    from typing import Optional
+
+    from .declaring import Pipeline
+    from .results import Result
+
+
+def submit(pipeline: Pipeline, arguments: inspect.BoundArguments) -> Optional[Result]:
+    """Runs the pipeline on the platform. Gives a reference to what it has returned."""
+    main = sys.modules["__main__"]
+    is_of_script = vars(main).get(pipeline.name) is pipeline
+    file = os.path.abspath(str((main if is_of_script else sys.modules[pipeline.function.__module__]).__file__))
+    folder = os.getcwd() if file.startswith(os.getcwd() + os.sep) else os.path.dirname(file)
+    command = [program(), "pipelines", "run", "--detach", "--json", "--folder", folder]
+    for name, value in arguments.arguments.items():
+        if value is not arguments.signature.parameters[name].default:
+            command.append(f"--param={name}={text_of(Encoder(None).encode(value))}")
+    command += [f"--tag={key}={value}" for key, value in pipeline.tags.items()]
+    command += ["--", f"{os.path.relpath(file, folder)}:{pipeline.name}", *(sys.argv[1:] if is_of_script else [])]
+    submitted = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if submitted.returncode != 0:
+        raise PlatformError(f"pipeline {pipeline.name} was not started: {submitted.stderr.strip() or submitted.stdout}")
+    run = json.loads(submitted.stdout)["run"]["id"]
+    say(f"pipeline {pipeline.name} is {run}; it goes on if you leave")
+    if subprocess.run([program(), "logs", "--follow", run], stdin=subprocess.DEVNULL, check=False).returncode != 0:
+        raise PlatformError(f"pipeline {pipeline.name} has not succeeded; see: platform pipelines show {run}")
+    return Connection().result(run, False, {})

@@ -1,0 +1,214 @@
+"""Pipelines without a platform: in one process, how values are stored, and what counts as a change of code or data."""
+
+import collections
+import datetime
+import functools
+import http.server
+import json
+import pathlib
+import threading
+
+import numpy
+import pandas
+import pytest
+
+import engineersofai_platform as platform
+from engineersofai_platform.pipelines import fingerprints
+from engineersofai_platform.pipelines.values import Decoder, Encoder, stored_in, text_of
+
+
+def test_without_a_platform_a_pipeline_is_ordinary_python(script):
+    out, err = script(
+        """
+        import os
+        calls = []
+
+        @platform.step(gpus=8, retries=1)
+        def train(data, lr):
+            calls.append(os.getpid())
+            if len(calls) == 1:
+                raise OSError("once")
+            with platform.training_run() as run:
+                run.log_metrics({"score": -abs(lr - 2)})
+            return data * lr, "other"
+
+        @platform.step
+        def fail():
+            {}["missing"]
+
+        @platform.pipeline(tags={"team": "a"})
+        def sweep(data):
+            best = max(train.map(data, lr=range(4)), key=lambda result: result.metrics["score"])
+            try:
+                fail()
+            except KeyError as error:
+                print(isinstance(error, platform.StepFailed), '{}["missing"]' in str(error))
+            print(platform.deploy("churn", production=True).wait().state)
+            value, _ = best
+            return value.value
+
+        print(sweep(10), len(calls), set(calls) == {os.getpid()}, train(1, 3))
+        """
+    )
+    assert out.splitlines() == ["True True", "skipped", "20 5 True (3, 'other')"]
+    assert "churn is not deployed" in err
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [({"gpu": 1}, "no option 'gpu'"), ({"gpus": 1.5}, "a part of one GPU"), ({"memory": 16}, '"16G"')],
+)
+def test_a_wrong_option_of_a_step_is_refused_where_it_is_written(options, words):
+    with pytest.raises(platform.PlatformError, match=words):
+        platform.step(**options)
+
+
+def test_a_map_goes_through_lists_in_step_and_gives_tuples_whole():
+    step = platform.step(lambda *args, **kwargs: (args, kwargs))
+    assert step.map([1, 2], (3, 4), a=iter("xy")) == [((1, (3, 4)), {"a": "x"}), ((2, (3, 4)), {"a": "y"})]
+    for arguments in [(1,), ([1], [1, 2])]:
+        with pytest.raises(platform.PlatformError):
+            step.map(*arguments)
+
+
+def round_trip(value, folder):
+    """The value after its way to another run, and the formats that it took."""
+    expression = json.loads(text_of(Encoder(str(folder)).encode(value)))
+    formats = collections.Counter(word for word in text_of(expression).split('"') if word in FORMATS)
+    return Decoder(lambda sha256: str(folder / sha256)).decode(expression), dict(formats)
+
+
+FORMATS = ("bytes", "pandas", "numpy", "xgboost", "lightgbm", "onnx", "torch", "joblib", "pickle")
+
+
+@pytest.mark.parametrize(
+    ("value", "formats"),
+    [
+        ({"a": [1, 2.5, None, True], "b": (1, {2, 3}), 4: frozenset("x"), "$stored": "é\udc80"}, {}),
+        ([datetime.date(2026, 11, 1), datetime.datetime(2026, 11, 1, 2), pathlib.Path("a/b"), float("inf")], {}),
+        ((b"\0", collections.OrderedDict(a=1), range(3)), {"bytes": 1, "pickle": 2}),
+        ([complex(number) for number in range(100)], {"pickle": 1}),
+    ],
+)
+def test_values_arrive_as_they_were(value, formats, tmp_path):
+    arrived, taken = round_trip(value, tmp_path)
+    assert (arrived, type(arrived), taken) == (value, type(value), formats)
+
+
+def test_tables_are_parquet_unless_that_would_change_them(tmp_path):
+    pytest.importorskip("pyarrow")
+    plain = pandas.DataFrame({"n": [1, 2], "city": pandas.Categorical(["a", "b"]), "text": ["x", "y"]}, index=[5, 7])
+    for table, kind in [(plain, "pandas"), (plain.assign(n=[[1], [2, 3]]), "pickle"), (plain.T, "pickle")]:
+        arrived, taken = round_trip(table, tmp_path)
+        pandas.testing.assert_frame_equal(arrived, table)
+        assert taken == {kind: 1}
+    for array, kind in [(numpy.eye(2, dtype="float32"), "numpy"), (numpy.array([None, 1]), "pickle")]:
+        arrived, taken = round_trip(array, tmp_path)
+        assert (arrived.tolist(), arrived.dtype, taken) == (array.tolist(), array.dtype, {kind: 1})
+
+
+@pytest.mark.parametrize(
+    ("module", "kind", "taken"),
+    [("sklearn.tree", "DecisionTreeClassifier", "joblib"), ("xgboost", "XGBClassifier", "xgboost")],
+)
+def test_models_travel_in_their_own_formats(module, kind, taken, tmp_path):
+    rows = numpy.arange(20.0).reshape(-1, 1)
+    model = getattr(pytest.importorskip(module), kind)().fit(rows, rows[:, 0] > 9)
+    arrived, formats = round_trip(model, tmp_path)
+    assert (type(arrived), formats) == (type(model), {taken: 1})
+    assert arrived.predict(rows).tolist() == model.predict(rows).tolist()
+
+
+def test_outside_a_run_a_pickle_is_not_even_fetched(tmp_path):
+    expression = Encoder(str(tmp_path)).encode([b"inert", range(3)])
+    fetched = []
+    decoder = Decoder(lambda sha256: fetched.append(sha256) or str(tmp_path / sha256), runs_code=False)
+    with pytest.raises(platform.PlatformError, match="trusted=True"):
+        decoder.decode(expression)
+    assert fetched == [next(stored_in(expression))[0]]
+
+
+PROJECT = {
+    "helpers.py": "def scale(x):\n    return 2 * x\n",
+    "unused.py": "",
+    "settings.json": "{}",
+    "flow.py": """
+import os, random
+import engineersofai_platform as platform
+random.seed(1)
+RATE = float(os.environ["RATE"])
+OTHER = 5
+
+def helper():
+    return open("settings.json").read()
+
+@platform.step(retries=1)
+def train():
+    from helpers import scale
+    return scale(RATE), helper()
+
+@platform.step
+def other():
+    return OTHER
+""",
+}
+
+
+@pytest.mark.parametrize(
+    ("file", "before", "after", "counts"),
+    [
+        ("flow.py", "return OTHER", "return OTHER + 1", False),
+        ("flow.py", "OTHER = 5", "# why\nOTHER = 6", False),
+        ("flow.py", "retries=1", "retries=2", False),
+        ("unused.py", "", "A = 1", False),
+        ("flow.py", ".read()", ".read(1)", True),
+        ("flow.py", "seed(1)", "seed(2)", True),
+        ("helpers.py", "2 *", "3 *", True),
+        ("settings.json", "{}", "[]", True),
+        ("RATE", "0.1", "0.2", True),
+    ],
+)
+def test_the_code_of_a_step_is_what_it_uses(file, before, after, counts, script):
+    def hashed(project):
+        for name, text in project.items():
+            (script.folder / name).write_text(text)
+        code = "import flow\nfrom engineersofai_platform.pipelines.code import Code\nprint(Code(flow.train).hash)"
+        return script(code, RATE=project["RATE"], PYTHONDONTWRITEBYTECODE="1")[0]
+
+    project = {**PROJECT, "RATE": "0.1"}
+    assert (hashed(project) != hashed({**project, file: project[file].replace(before, after)})) == counts
+
+
+def test_data_is_known_by_its_content_wherever_it_is(tmp_path):
+    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=str(tmp_path))
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    file = tmp_path / "rows.csv"
+    url = f"http://127.0.0.1:{server.server_port}/rows.csv"
+    addresses = [str(file), str(tmp_path), str(tmp_path / "*.csv"), file.as_uri(), url]
+
+    def found(content):
+        file.write_text(content)
+        assert all(map(fingerprints.names_data, addresses))
+        return [fingerprints.fingerprint(address) for address in addresses]
+
+    try:
+        first = found("1,2")
+        assert found("1,2") == first
+        assert not set(found("1,3")) & set(first)
+        with pytest.raises(platform.PlatformError) as refused:
+            fingerprints.fingerprint(url + "x?signature=secret")
+        assert "secret" not in str(refused.value)
+    finally:
+        server.shutdown()
+    assert not any(map(fingerprints.names_data, ["", "/", "..", "adam", "a\0"]))
+    assert fingerprints.shown("postgresql://ana:secret@db/sales?password=secret") == "postgresql://db/sales"
+
+
+def test_objects_in_a_store_are_known_by_their_listing():
+    store = pytest.importorskip("fsspec").filesystem("memory")
+    store.pipe("/lake/a.parquet", b"1")
+    first = fingerprints.fingerprint("memory://lake")
+    assert fingerprints.fingerprint("memory://lake") == first
+    store.pipe("/lake/b.parquet", b"2")
+    assert fingerprints.fingerprint("memory://lake") != first

@@ -1,0 +1,49 @@
+//! Steps of pipelines: what a step asks for, and which data it reads.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Resources of a step. A step takes its code, environment variables, secrets, priority and tenant from the run of its
+/// pipeline, and so it does with pool, image, packages and cost tags unless it names its own.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct StepOptions {
+    /// Whole GPUs. Absent without `gpu_share_milli`: none.
+    pub gpus: Option<u32>,
+    /// Part of one GPU, in thousandths.
+    pub gpu_share_milli: Option<u32>,
+    /// GPU memory that the step may use on each device, in MiB.
+    pub gpu_memory_mib: Option<u64>,
+    /// GPU model.
+    pub gpu_model: Option<String>,
+    /// CPU to reserve, in thousandths of a core.
+    pub cpu_milli: Option<u64>,
+    /// Memory to reserve, in MiB.
+    pub memory_mib: Option<u64>,
+    /// Size of `/dev/shm` in its container, in MiB.
+    pub shm_size_mib: Option<u64>,
+    /// Pool.
+    pub pool: Option<String>,
+    /// Container image.
+    pub image: Option<String>,
+    /// Path of a requirements file in the project folder. Empty: no packages are installed.
+    pub requirements_path: Option<String>,
+    /// Longest time to run.
+    pub time_limit_ms: Option<u64>,
+    /// How often to try again after the step has failed.
+    pub retries: u32,
+    /// Cost tags, in addition to those of the pipeline.
+    pub tags: BTreeMap<String, String>,
+}
+
+/// A file, a folder or an object in a store that a step reads.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DataSource {
+    /// Path or URL, without credentials.
+    pub address: String,
+    /// Hash that changes with the content. Absent: the content could not be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
+}
