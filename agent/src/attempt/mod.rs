@@ -24,6 +24,12 @@ pub struct Attempt {
 }
 
 impl Attempt {
+    /// Whether it is a pipeline, one of its steps, or a schedule's check of data: all of them run a module of that package.
+    pub(crate) fn is_of_pipeline(&self) -> bool {
+        let module = self.assignment.workload.command.get(2);
+        module.is_some_and(|name| name.starts_with("engineersofai_platform.pipelines"))
+    }
+
     /// Its name.
     pub fn key(&self) -> Key {
         self.assignment.key

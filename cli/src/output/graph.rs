@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 /// Sizes, in pixels.
-const WIDTH: usize = 220;
+const WIDTH: usize = 250;
 const HEIGHT: usize = 56;
 const GAP_ACROSS: usize = 56;
 const GAP_DOWN: usize = 20;
 const MARGIN: usize = 20;
 const TITLE: usize = 36;
 /// Characters that fit into a line of a box.
-const LINE: usize = 28;
+const LINE: usize = 26;
 
 const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#1f2328}.name{font-weight:600}.title{font-size:16px}\
 .box{fill:#fff;stroke:#9a6700;stroke-width:1.5}.succeeded{stroke:#1a7f37}.failed{stroke:#cf222e;fill:#ffebe9}\

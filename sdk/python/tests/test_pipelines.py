@@ -139,6 +139,12 @@ random.seed(1)
 RATE = float(os.environ["RATE"])
 OTHER = 5
 
+@platform.pipeline
+def flow():
+    train()
+
+PIPELINES = [flow]
+
 def helper():
     return open("settings.json").read()
 

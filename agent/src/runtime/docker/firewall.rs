@@ -23,36 +23,35 @@ const IPV6: &str = "ip6tables";
 /// Alibaba have addresses of their own beside, and Oracle had.
 const CLOUDS: [&str; 4] = [
     "169.254.0.0/16",
-    "168.63.129.16",
-    "100.100.100.200",
-    "192.0.0.192",
+    "168.63.129.16/32",
+    "100.100.100.200/32",
+    "192.0.0.192/32",
 ];
 /// The same of AWS, Google, Oracle, Linode and Scaleway.
 const CLOUDS_OF_IPV6: [&str; 5] = [
     "fd00:ec2::/32",
-    "fd20:ce::254",
-    "fd00:c1::a9fe:a9fe",
-    "fd00:a9fe:a9fe::1",
-    "fd00:42::42",
+    "fd20:ce::254/128",
+    "fd00:c1::a9fe:a9fe/128",
+    "fd00:a9fe:a9fe::1/128",
+    "fd00:42::42/128",
 ];
 
-/// The rules for each program.
+/// The rules for each program, written as the program lists them.
 fn rules(bridge: Option<&str>) -> Vec<(&'static str, String)> {
     let of_gangs = format!("{BRIDGE}+");
     let mut rules = Vec::new();
     for link in bridge.into_iter().chain([of_gangs.as_str()]) {
-        let mut drop = |program, packets: String| {
-            let rule = format!("PREROUTING --in-interface {link} {packets} --jump DROP");
-            rules.push((program, rule));
-        };
         let clouds = CLOUDS.map(|address| (IPV4, address)).into_iter();
         for (program, address) in clouds.chain(CLOUDS_OF_IPV6.map(|address| (IPV6, address))) {
-            // Some tell names there, too, which containers may ask for.
-            let asks = "--protocol tcp ! --dport 53";
-            drop(program, format!("--destination {address} {asks}"));
+            // Some clouds answer DNS there, too, which containers may use.
+            let packets = format!("-d {address} -i {link} -p tcp -m tcp ! --dport 53");
+            rules.push((program, format!("PREROUTING {packets} -j DROP")));
         }
         for program in [IPV4, IPV6] {
-            drop(program, format!("--protocol udp --dport {PORT}"));
+            rules.push((
+                program,
+                format!("PREROUTING -i {link} -p udp -m udp --dport {PORT} -j DROP"),
+            ));
         }
     }
     rules
@@ -64,7 +63,15 @@ fn rules(bridge: Option<&str>) -> Vec<(&'static str, String)> {
 ///
 /// This agent may not say so to the firewall. Where containers have no addresses of IPv6 its rules may be missing.
 pub(super) async fn keep_containers_out(ability: &Ability) -> Result<(), LaunchFailure> {
+    let listed = listed().await;
     for (program, rule) in rules(ability.bridge.as_deref()) {
+        // Each check is a process. It is left for a rule that is missing, or that this version lists in other words.
+        let of_program = listed.get(usize::from(program == IPV6));
+        if of_program
+            .is_some_and(|all| String::from_utf8_lossy(all).contains(&format!("-A {rule}\n")))
+        {
+            continue;
+        }
         let firewall = async |action: &str| {
             let mut command = Command::new(program);
             command.args(["--wait", "--table", "raw", action]);

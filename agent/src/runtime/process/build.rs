@@ -205,7 +205,13 @@ impl Builder {
         if let Some(uv) = self.uv_for(order.attempt).await {
             let names_index = order.requirements.references.names_index();
             let settings = self.settings().await;
-            return Ok(uv_installer(start(uv)?, environment, settings, names_index));
+            let mut install = uv_installer(start(uv)?, environment, settings, names_index);
+            // Runs cannot write into a shared environment, so each compiles all that it imports. For one run that is less
+            // than all files would take; for the many steps of a pipeline it is more.
+            if order.attempt.is_of_pipeline() {
+                install.arg("--compile-bytecode");
+            }
+            return Ok(install);
         }
         let mut pip = start(&environment.join("bin/python"))?;
         pip.args(["-m", "pip", "install", "--disable-pip-version-check"]);
@@ -299,8 +305,7 @@ fn uv_installer(
 ) -> Command {
     let is_set = |name: &str| std::env::var_os(name).is_some();
     let (arguments, variables) = pip::for_uv(settings, names_index, is_set);
-    // As pip does. Runs cannot write into a shared environment, so each would compile all that it imports.
-    install.args(["pip", "install", "--compile-bytecode", "--python"]);
+    install.args(["pip", "install", "--python"]);
     install.arg(environment.join("bin/python"));
     install.args(arguments).envs(variables);
     install

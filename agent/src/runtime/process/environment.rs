@@ -370,6 +370,9 @@ fn key(python: &Python, order: Order<'_>) -> Result<String, LaunchFailure> {
         // The installer's cache and settings lie in the user's home, where their runs can write whatever they like.
         parts.push(format!("{}/{}", workload.tenant, workload.user).into_bytes());
     }
+    if attempt.is_of_pipeline() {
+        parts.push(b"with bytecode".to_vec());
+    }
     let indexes = &workload.package_indexes;
     let hook = indexes::files(indexes).into_iter();
     parts.extend(hook.map(|(_, content)| content.into_bytes()));

@@ -173,8 +173,7 @@ impl ProcessRuntime {
         {
             tracing::warn!(run = %attempt.key(), why, "MPS does not hold it: it is watched alone");
         }
-        let module = workload.command.get(2);
-        if module.is_some_and(|name| name.starts_with("engineersofai_platform.pipelines")) {
+        if attempt.is_of_pipeline() {
             let compile = || crate::cache::sdk::compile(&self.context.sdk, self.account.python());
             self.sdk_compiled.get_or_init(compile).await;
         }

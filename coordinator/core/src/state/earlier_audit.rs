@@ -332,7 +332,7 @@ pub(super) fn detail(command: &Command) -> String {
         }
         _ => Ok(()),
     };
-    debug_assert!(written.is_ok(), "writing to a string does not fail");
+    assert!(written.is_ok(), "writing to a string does not fail");
     if text.len() > LONGEST_DETAIL {
         let mut end = LONGEST_DETAIL;
         while !text.is_char_boundary(end) {

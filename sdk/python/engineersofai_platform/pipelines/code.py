@@ -82,6 +82,9 @@ def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: se
     pipelines = {name for name, value in vars(module).items() if isinstance(value, Pipeline)}
     steps = {name for name, value in vars(module).items() if isinstance(value, Step)}
     body: list[ast.stmt] = []
+    # What defines no name is there for its effect, such as a seed. A step's process stops at the call of a pipeline.
+    effects: list[ast.stmt] = []
+    is_reached = True
     for statement in tree.body:
         if isinstance(statement, ast.FunctionDef):
             if statement.name in steps:
@@ -90,12 +93,12 @@ def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: se
         elif script.is_main_guard(statement) or _is_docstring(statement):
             continue
         elif pipelines.intersection(_code.used(statement)):
-            # A step's process stops here.
-            break
+            is_reached = False
+            continue
+        elif is_reached and set(_code.bound(statement)) <= {"*"}:
+            effects.append(statement)
         body.append(statement)
     tree.body = body
-    # What defines no name is there for its effect, such as a seed.
-    effects = [statement for statement in body if set(_code.bound(statement)) <= {"*"}]
     wanted = [name, *(one for statement in effects for one in _code.used(statement))]
     needed = {id(statement) for one in wanted for statement in _code.needed(tree, one, names)}
     needed.update(map(id, effects))
