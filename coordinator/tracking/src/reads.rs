@@ -16,19 +16,16 @@ use std::collections::{BTreeMap, HashMap};
 /// Runs whose records are read by one statement.
 const FILLED_AT_ONCE: usize = 1_000;
 
+/// The beginning of a statement that reads `tracked_run r`.
 pub(crate) const RUN_COLUMNS: &str = "SELECT r.id, r.run, r.user_name, r.tenant, r.name, r.parent, r.status, \
                                       r.started_us, r.ended_us, r.error, r.context, r.progress_done, \
-                                      r.progress_total, r.experiment, r.deleted_us FROM tracked_run r";
+                                      r.progress_total, r.experiment, r.deleted_us";
 
 impl Tracking {
     /// Everything tracked of a run but its points. `None`: nothing was ever recorded.
     pub async fn run(&self, run: &str) -> Result<Option<TrackedRun>, TrackingError> {
         let mut snapshot = self.read().await?;
-        let row: Option<RunRow> = snapshot
-            .query(AssertSqlSafe(format!("{RUN_COLUMNS} WHERE run = $1")))
-            .bind(run)
-            .fetch_optional()
-            .await?;
+        let row: Option<RunRow> = snapshot.query(one_run()).bind(run).fetch_optional().await?;
         let Some(row) = row else {
             return Ok(None);
         };
@@ -48,7 +45,7 @@ impl Tracking {
     /// A run without its tags and all that it has recorded. `None`: nothing was ever recorded.
     pub async fn summary(&self, run: &str) -> Result<Option<RunSummary>, TrackingError> {
         let mut snapshot = self.read().await?;
-        let query = snapshot.query(AssertSqlSafe(format!("{RUN_COLUMNS} WHERE run = $1")));
+        let query = snapshot.query(one_run());
         let row: Option<RunRow> = query.bind(run).fetch_optional().await?;
         Ok(row.map(RunRow::summary).transpose()?)
     }
@@ -295,6 +292,11 @@ impl Tracking {
     }
 }
 
+/// Selects the run that `$1` names.
+fn one_run() -> AssertSqlSafe<String> {
+    AssertSqlSafe(format!("{RUN_COLUMNS} FROM tracked_run r WHERE run = $1"))
+}
+
 fn json<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, sqlx::Error> {
     serde_json::from_str(text).map_err(|error| sqlx::Error::Decode(error.into()))
 }
@@ -328,6 +330,9 @@ record! {
 }
 
 impl RunRow {
+    /// How many columns it is read from.
+    pub(crate) const COLUMNS: usize = 15;
+
     /// The run without its tags.
     pub(crate) fn summary(self) -> Result<RunSummary, sqlx::Error> {
         Ok(RunSummary {
@@ -373,36 +378,46 @@ pub(crate) async fn fill(
             models: Vec::new(),
         });
     }
+    // One row for each run: to hand over a row costs more than to find it.
+    let of_run = |table: &str, columns: &str| {
+        let list = snapshot.as_json(columns);
+        format!("(SELECT {list} FROM {table} WHERE run_id = r.id)")
+    };
+    let tags = of_run("run_tag", "name, value");
+    let details = match with_details {
+        true => {
+            let latest = "name, points, latest_step, latest_time_us, latest_bits";
+            let (params, metrics) = (of_run("run_param", "name, value"), of_run("series", latest));
+            format!("{params}, {metrics}")
+        }
+        false => "'[]', '[]'".to_owned(),
+    };
     let ids: Vec<i64> = places.keys().copied().collect();
     for ids in ids.chunks(FILLED_AT_ONCE) {
         let ids = in_list(ids.iter().copied());
-        let sql = format!("SELECT run_id, name, value FROM run_tag WHERE run_id IN {ids}");
+        let sql = format!("SELECT r.id, {tags}, {details} FROM tracked_run r WHERE r.id IN {ids}");
         let query = snapshot.query(AssertSqlSafe(sql)).once();
-        for (id, name, value) in query.fetch_all::<(i64, String, String)>().await? {
-            runs[places[&id]].summary.tags.insert(name, value);
-        }
-        if !with_details {
-            continue;
-        }
-        let sql = format!("SELECT run_id, name, value FROM run_param WHERE run_id IN {ids}");
-        let query = snapshot.query(AssertSqlSafe(sql)).once();
-        for (id, name, value) in query.fetch_all::<(i64, String, String)>().await? {
-            runs[places[&id]].params.insert(name, json(&value)?);
-        }
-        let sql = format!(
-            "SELECT run_id, name, points, latest_step, latest_time_us, latest_bits FROM series \
-             WHERE run_id IN {ids}"
-        );
-        let query = snapshot.query(AssertSqlSafe(sql)).once();
-        for (id, name, points, step, time_us, bits) in query
-            .fetch_all::<(i64, String, i64, i64, i64, i64)>()
-            .await?
-        {
-            let latest = newest(points, step, time_us, bits);
-            runs[places[&id]].metrics.insert(name, latest);
+        let rows: Vec<(i64, List, List, List)> = query.fetch_all().await?;
+        for (id, tags, params, metrics) in rows {
+            let run = &mut runs[places[&id]];
+            run.summary.tags.extend(rows_of::<(String, String)>(tags)?);
+            for (name, value) in rows_of::<(String, String)>(params)? {
+                run.params.insert(name, json(&value)?);
+            }
+            for (name, points, step, time_us, bits) in rows_of(metrics)? {
+                run.metrics
+                    .insert(name, newest(points, step, time_us, bits));
+            }
         }
     }
     Ok(runs)
+}
+
+/// What [`Transaction::as_json`] makes of rows.
+type List = Option<String>;
+
+fn rows_of<T: serde::de::DeserializeOwned>(list: List) -> Result<Vec<T>, sqlx::Error> {
+    list.map_or(Ok(Vec::new()), |list| json(&list))
 }
 
 fn newest(points: i64, step: i64, time_us: i64, bits: i64) -> Latest {

@@ -362,6 +362,20 @@ impl Transaction<'_> {
         }
     }
 
+    /// An aggregate that makes one text of rows: a JSON list with a list of these columns for each. Of no rows it may be
+    /// null.
+    pub(crate) fn as_json(&self, columns: &str) -> String {
+        match self {
+            Self::Sqlite(_) => format!("json_group_array(json_array({columns}))"),
+            Self::Postgres(_) => format!("json_agg(json_build_array({columns}))::text"),
+        }
+    }
+
+    /// Whether the database knows how common values are, and plans a statement by that.
+    pub(crate) fn has_statistics(&self) -> bool {
+        matches!(self, Self::Postgres(_))
+    }
+
     /// Counts the transaction in an SQLite, which forgets some after a crash when its log is damaged. A server
     /// looks after its own.
     pub(crate) async fn count(&mut self) -> Result<Option<i32>, sqlx::Error> {

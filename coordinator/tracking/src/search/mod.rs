@@ -1,6 +1,7 @@
 //! Searches: what a filter lets through, in the order asked for.
 
 mod filter;
+mod rare;
 mod runs;
 mod sql;
 

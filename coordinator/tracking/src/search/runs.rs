@@ -5,13 +5,14 @@
 //! memory does not grow with what runs have recorded.
 
 use super::filter::{Cell, Entity, Field, Filter, Grammar, Kind, Order, compare};
+use super::rare::few_runs;
 use super::sql::Plan;
 use crate::database::{Transaction, column, placeholders, record};
 use crate::error::TrackingError;
 use crate::reads::{RUN_COLUMNS, RunRow, fill, in_list};
 use crate::store::Tracking;
 use crate::views::{RunSummary, TrackedRun};
-use sqlx::AssertSqlSafe;
+use sqlx::{AssertSqlSafe, ColumnIndex, Decode, FromRow, Row, Type};
 use std::collections::HashMap;
 
 /// Runs that are read at once.
@@ -93,10 +94,13 @@ pub struct Found {
 }
 
 /// A run with what the search looks at.
-struct Candidate {
+struct Candidate<'a> {
     id: i64,
     summary: RunSummary,
-    values: HashMap<Field, Value>,
+    /// Sorted.
+    fields: &'a [&'a Field],
+    /// In the order of the fields.
+    values: Vec<Option<Value>>,
 }
 
 enum Value {
@@ -105,7 +109,44 @@ enum Value {
     Texts(Vec<String>),
 }
 
-impl Entity for Candidate {
+impl Value {
+    /// The value of a field from the text that the database has for it.
+    fn of(field: &Field, stored: String) -> Result<Self, sqlx::Error> {
+        Ok(match field {
+            Field::Metric(_) => {
+                let bits = stored.parse::<i64>();
+                let bits = bits.map_err(|error| sqlx::Error::Decode(error.into()))?;
+                Self::Number(f64::from_bits(bits as u64))
+            }
+            Field::Param(_) => Self::Text(param_text(&stored)),
+            _ => Self::Text(stored),
+        })
+    }
+}
+
+impl<'a> Candidate<'a> {
+    /// A run with the values of the `joined` fields.
+    fn new(row: JoinedRow, fields: &'a [&'a Field], joined: &[Field]) -> Result<Self, sqlx::Error> {
+        let mut values: Vec<Option<Value>> = fields.iter().map(|_| None).collect();
+        for (field, stored) in joined.iter().zip(row.values) {
+            if let (Ok(at), Some(stored)) = (fields.binary_search(&field), stored) {
+                values[at] = Some(Value::of(field, stored)?);
+            }
+        }
+        Ok(Self {
+            id: row.run.id,
+            summary: row.run.summary()?,
+            fields,
+            values,
+        })
+    }
+
+    fn value(&self, field: &Field) -> Option<&Value> {
+        self.values[self.fields.binary_search(&field).ok()?].as_ref()
+    }
+}
+
+impl Entity for Candidate<'_> {
     fn cell(&self, field: &Field) -> Option<Cell<'_>> {
         let run = &self.summary;
         let ms = |us: u64| Cell::Number((us / 1000) as f64);
@@ -120,7 +161,7 @@ impl Entity for Candidate {
             Field::Tag(name) if name == "mlflow.parentRunId" => {
                 run.parent.as_deref().map(Cell::text)
             }
-            field => self.values.get(field).map(|value| match value {
+            field => self.value(field).map(|value| match value {
                 Value::Number(number) => Cell::Number(*number),
                 Value::Text(text) => Cell::text(text),
                 Value::Texts(texts) => {
@@ -167,8 +208,8 @@ impl Tracking {
             fields
         };
         let wanted = search.skip.saturating_add(search.limit).saturating_add(1);
-        let mut found: Vec<Candidate> = Vec::new();
-        let reading = search.reading(newest, snapshot.bytewise());
+        let mut found: Vec<Candidate<'_>> = Vec::new();
+        let reading = search.reading(&mut snapshot, newest, wanted).await?;
         // What is asked for is often among the first.
         let mut batch = BATCH.min(u32::try_from(wanted).unwrap_or(BATCH).max(50));
         loop {
@@ -178,25 +219,19 @@ impl Tracking {
                 // The database orders all of them again for each batch.
                 _ if reading.is_ordered => place.skip += u64::from(batch),
                 Some(last) => {
-                    place.started_us = last.started_us;
-                    place.id = last.id;
+                    place.started_us = last.run.started_us;
+                    place.id = last.run.id;
                 }
                 None => {}
             }
-            let rows: Vec<(i64, RunSummary)> = rows
+            let runs: Vec<Candidate<'_>> = rows
                 .into_iter()
-                .map(|row| Ok((row.id, row.summary()?)))
-                .collect::<Result<_, sqlx::Error>>()?;
-            let seen = sees(&rows.iter().map(|(_, run)| run).collect::<Vec<_>>());
-            let seen = rows.into_iter().zip(seen).filter(|(_, seen)| *seen);
-            let mut candidates: Vec<Candidate> = seen
-                .map(|((id, summary), _)| Candidate {
-                    id,
-                    summary,
-                    values: HashMap::new(),
-                })
-                .collect();
-            look_up(&mut snapshot, &fields, &mut candidates).await?;
+                .map(|row| Candidate::new(row, &fields, &reading.joined))
+                .collect::<Result<_, _>>()?;
+            let seen = sees(&runs.iter().map(|run| &run.summary).collect::<Vec<_>>());
+            let seen = runs.into_iter().zip(seen).filter(|(_, seen)| *seen);
+            let mut candidates: Vec<Candidate<'_>> = seen.map(|(run, _)| run).collect();
+            look_up(&mut snapshot, &fields, &reading.joined, &mut candidates).await?;
             found.extend(
                 candidates
                     .into_iter()
@@ -260,19 +295,36 @@ struct Reading {
     sql: String,
     newest: i64,
     values: Vec<String>,
+    /// Fields whose values come with each run.
+    joined: Vec<Field>,
     /// Whether runs come in the order of the search, and not newest first.
     is_ordered: bool,
 }
 
 impl RunSearch {
-    fn reading(&self, newest: i64, bytewise: &str) -> Reading {
+    async fn reading(
+        &self,
+        snapshot: &mut Transaction<'_>,
+        newest: i64,
+        wanted: usize,
+    ) -> Result<Reading, sqlx::Error> {
         // $1 to $5 are the place and the length of a batch.
-        let mut plan = Plan::new(&self.filter, &self.order, 6, bytewise);
+        let mut plan = Plan::new(&self.filter, &self.order, 6, snapshot.bytewise());
         // The run without an id stands for none: models that were registered without a run refer to it.
         let mut sql = format!(
-            "{RUN_COLUMNS}{} WHERE r.run <> '' AND r.id <= $1{}",
-            plan.joins, plan.conditions
+            "{RUN_COLUMNS}{} FROM tracked_run r{} WHERE r.run <> '' AND r.id <= $1{}",
+            plan.selected, plan.joins, plan.conditions
         );
+        // In any other order than the newest first, all runs are looked at.
+        let enough = match self.order.is_empty() {
+            true => wanted,
+            false => usize::MAX,
+        };
+        if let Some(few) = few_runs(snapshot, &plan.equalities, newest, enough).await? {
+            let list = 6 + plan.values.len();
+            sql += &format!(" AND r.id IN (SELECT value FROM json_each(${list}))");
+            plan.values.push(serde_json::Value::from(few).to_string());
+        }
         sql += match self.stage {
             Stage::Active => " AND r.deleted_us IS NULL",
             Stage::Deleted => " AND r.deleted_us IS NOT NULL",
@@ -299,12 +351,34 @@ impl RunSearch {
             false => "r.id DESC",
         };
         sql += &format!(" ORDER BY {order}{newest_first} LIMIT $4 OFFSET $5");
-        Reading {
+        Ok(Reading {
             sql,
             newest,
             is_ordered: !order.is_empty(),
             values: plan.values,
-        }
+            joined: plan.joined,
+        })
+    }
+}
+
+/// A run, and behind its columns the values of [`Reading::joined`].
+struct JoinedRow {
+    run: RunRow,
+    values: Vec<Option<String>>,
+}
+
+impl<'r, R: Row> FromRow<'r, R> for JoinedRow
+where
+    RunRow: FromRow<'r, R>,
+    usize: ColumnIndex<R>,
+    Option<String>: Decode<'r, R::Database> + Type<R::Database>,
+{
+    fn from_row(row: &'r R) -> Result<Self, sqlx::Error> {
+        let values = (RunRow::COLUMNS..row.len()).map(|at| row.try_get(at));
+        Ok(Self {
+            run: RunRow::from_row(row)?,
+            values: values.collect::<Result<_, _>>()?,
+        })
     }
 }
 
@@ -315,7 +389,7 @@ impl Reading {
         snapshot: &mut Transaction<'_>,
         place: Place,
         limit: u32,
-    ) -> Result<Vec<RunRow>, sqlx::Error> {
+    ) -> Result<Vec<JoinedRow>, sqlx::Error> {
         let mut query = snapshot.query(AssertSqlSafe(self.sql.clone()));
         query = query.bind(self.newest).bind(place.started_us);
         query = query.bind(place.id).bind(i64::from(limit));
@@ -335,13 +409,15 @@ record! {
     }
 }
 
-/// Reads the fields that a search looks at.
+/// Reads the fields that a search looks at, and that are not `joined`.
 async fn look_up(
     snapshot: &mut Transaction<'_>,
     fields: &[&Field],
-    runs: &mut [Candidate],
+    joined: &[Field],
+    runs: &mut [Candidate<'_>],
 ) -> Result<(), sqlx::Error> {
-    if runs.is_empty() {
+    let is_known = |field: &Field| matches!(field, Field::Attribute(_)) || joined.contains(field);
+    if runs.is_empty() || fields.iter().all(|field| is_known(field)) {
         return Ok(());
     }
     let ids = in_list(runs.iter().map(|run| run.id));
@@ -350,10 +426,13 @@ async fn look_up(
         .enumerate()
         .map(|(at, run)| (run.id, at))
         .collect();
-    for field in fields {
+    for (of_field, field) in fields.iter().enumerate() {
+        if is_known(field) {
+            continue;
+        }
         let mut keep = |run: i64, value: Value| {
             if let Some(&at) = places.get(&run) {
-                runs[at].values.insert((*field).clone(), value);
+                runs[at].values[of_field] = Some(value);
             }
         };
         match field {
@@ -376,11 +455,7 @@ async fn look_up(
                 );
                 let query = snapshot.query(AssertSqlSafe(sql)).once().bind(name);
                 for (run, value) in query.fetch_all::<(i64, String)>().await? {
-                    let value = match field {
-                        Field::Param(_) => param_text(&value),
-                        _ => value,
-                    };
-                    keep(run, Value::Text(value));
+                    keep(run, Value::of(field, value)?);
                 }
             }
             Field::Dataset(name) => {

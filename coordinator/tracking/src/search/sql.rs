@@ -4,6 +4,7 @@
 //! exactly that of [`compare`](super::compare); without such a one, all that fits is read and sorted here.
 
 use super::filter::{Field, Filter, Order, Relation, Test};
+use super::rare::Equality;
 use crate::database::placeholders;
 use std::collections::HashMap;
 
@@ -15,6 +16,12 @@ const INFINITE: i64 = 0x7ff0_0000_0000_0000;
 /// Parts of a statement that selects from `tracked_run r`.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
+    /// Fields whose values the joined tables have.
+    pub joined: Vec<Field>,
+    /// Their values as texts, each with a comma before it; of a metric, its bits.
+    pub selected: String,
+    /// Tags and parameters that must have a certain value.
+    pub equalities: Vec<Equality>,
     /// Joined tables.
     pub joins: String,
     /// Conditions, each with `AND` before it.
@@ -55,7 +62,7 @@ impl Plan {
         };
         for (field, test) in filter.tests() {
             if let Some(column) = plan.column(field) {
-                plan.condition(&column, test);
+                plan.condition(field, &column, test);
             }
         }
         let order = order.iter().map(|order| {
@@ -114,6 +121,12 @@ impl Plan {
             return None;
         }
         let alias = format!("f{}", self.columns.len());
+        let value = match field {
+            Field::Metric(_) => format!("CAST({alias}.latest_bits AS TEXT)"),
+            _ => format!("{alias}.value"),
+        };
+        self.selected += &format!(", {value}");
+        self.joined.push(field.clone());
         let name = self.value(name);
         self.joins += &format!(
             " LEFT JOIN {table} {alias} ON {alias}.run_id = r.id AND {alias}.name = {name}"
@@ -137,7 +150,7 @@ impl Plan {
         Some(column)
     }
 
-    fn condition(&mut self, column: &Column, test: &Test) {
+    fn condition(&mut self, field: &Field, column: &Column, test: &Test) {
         let (Column::Number { value, .. } | Column::Text(value) | Column::Json(value)) = column;
         let condition = match (column, test) {
             (_, Test::Present(false)) => format!("{value} IS NULL"),
@@ -155,6 +168,7 @@ impl Plan {
                 }
             }
             (Column::Text(_), Test::Text(Relation::Equal, text)) => {
+                self.equality(field, &[text]);
                 format!("{value} = {}", self.value(text))
             }
             (Column::Text(_), Test::Text(Relation::Unequal, text)) => {
@@ -167,7 +181,9 @@ impl Plan {
                     "None" => "null",
                     text => text,
                 };
-                let (text, scalar) = (self.value(&json(text)), self.value(scalar));
+                let text = json(text);
+                self.equality(field, &[&text, scalar]);
+                let (text, scalar) = (self.value(&text), self.value(scalar));
                 format!("{value} IN ({text}, {scalar})")
             }
             (Column::Json(_), Test::Text(Relation::Unequal, text)) => {
@@ -187,6 +203,22 @@ impl Plan {
             _ => format!("{value} IS NOT NULL"),
         };
         self.conditions += &format!(" AND {condition}");
+    }
+
+    /// Notes that a field has to be stored as one of these texts.
+    fn equality(&mut self, field: &Field, texts: &[&str]) {
+        let (table, name) = match field {
+            // Some tags are columns of the run.
+            _ if !self.columns.contains_key(field) => return,
+            Field::Param(name) => ("run_param", name),
+            Field::Tag(name) => ("run_tag", name),
+            _ => return,
+        };
+        self.equalities.push(Equality {
+            table,
+            name: name.clone(),
+            texts: texts.iter().map(|&text| text.to_owned()).collect(),
+        });
     }
 }
 
