@@ -10,15 +10,6 @@ pub const LONGEST_PARAM: usize = 6_000;
 /// See [`LONGEST_PARAM`].
 pub const LONGEST_TAG: usize = 8_000;
 
-/// An object of these fields. `json!` copies what is JSON already, once for each level around it, which for a page of runs
-/// took longer than reading them.
-pub fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
-    let fields = fields.into_iter();
-    fields
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
-}
-
 /// A list of keys and values.
 pub fn pairs<'a>(all: impl IntoIterator<Item = (&'a String, &'a String)>) -> Value {
     let all = all.into_iter();

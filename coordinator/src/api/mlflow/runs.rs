@@ -4,9 +4,7 @@
 //! run's. Further runs that it begins are nested in that one.
 
 use super::ask::{Ask, Page, Pair, Texts, Whole, map};
-use super::entities::{
-    LONGEST_TAG, answer, check_key, cut, ms, number, object, pairs, searched, without_nothing,
-};
+use super::entities::{LONGEST_TAG, answer, check_key, cut, ms, number, searched};
 use super::error::Failure;
 use super::experiments::{self, View, shown_id, stored_id};
 use super::{VERSION, inputs};
@@ -15,14 +13,17 @@ use crate::api::auth::{Call, Identity};
 use crate::api::tracking::{end_of, place_behind, platform_run, read_place, sees};
 use crate::secrets::random_hex;
 use axum::Json;
+use axum::response::{IntoResponse as _, Response};
 use coordinator_core::model::Role;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking::search::{RUNS_OF_MLFLOW, RunSearch, plain_param};
 use coordinator_tracking::{
     Author, NewRun, RunChange, RunSummary, TrackedRun, TrackingError, is_tracked_run,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 const PAGE: usize = 1_000;
 const LARGEST_PAGE: usize = 50_000;
@@ -105,7 +106,54 @@ pub fn artifact_uri(run: &RunSummary) -> String {
     })
 }
 
-fn info(app: &App, state: &Replicated, run: &RunSummary) -> Value {
+/// A run as clients read it. It borrows its texts: to copy a page of runs into a [`Value`] takes longer than to find them.
+#[derive(Serialize)]
+struct Shown<'a> {
+    data: Data<'a>,
+    info: Info<'a>,
+    inputs: Value,
+    outputs: Value,
+}
+
+#[derive(Serialize)]
+struct Data<'a> {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    metrics: Vec<Metric<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    params: Vec<Entry<'a>>,
+    tags: Vec<Entry<'a>>,
+}
+
+#[derive(Serialize)]
+struct Metric<'a> {
+    key: &'a str,
+    step: i64,
+    timestamp: u64,
+    value: Value,
+}
+
+#[derive(Serialize)]
+struct Entry<'a> {
+    key: &'a str,
+    value: Cow<'a, str>,
+}
+
+#[derive(Serialize)]
+struct Info<'a> {
+    artifact_uri: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    end_time: Option<u64>,
+    experiment_id: &'a str,
+    lifecycle_stage: &'static str,
+    run_id: &'a str,
+    run_name: &'a str,
+    run_uuid: &'a str,
+    start_time: u64,
+    status: &'static str,
+    user_id: &'a str,
+}
+
+fn info<'a>(app: &App, state: &Replicated, run: &'a RunSummary) -> Info<'a> {
     let end = end_of(app, state, &run.run, &run.status);
     let status = match (run.status.as_str(), end) {
         (_, Some((_, end))) if end.kind.is_success() => "FINISHED",
@@ -120,78 +168,81 @@ fn info(app: &App, state: &Replicated, run: &RunSummary) -> Value {
         "" => &run.run,
         name => name,
     };
-    without_nothing(json!({
-        "run_id": run.run,
-        "run_uuid": run.run,
-        "run_name": name,
-        "experiment_id": shown_id(&run.experiment),
-        "user_id": run.context["user_id"].as_str().unwrap_or(&run.user),
-        "status": status,
-        "start_time": ms(run.started_us),
-        "end_time": ended_us.map(ms),
-        "artifact_uri": artifact_uri(run),
-        "lifecycle_stage": if run.is_deleted { "deleted" } else { "active" },
-    }))
+    Info {
+        artifact_uri: artifact_uri(run),
+        end_time: ended_us.map(ms),
+        experiment_id: shown_id(&run.experiment),
+        lifecycle_stage: if run.is_deleted { "deleted" } else { "active" },
+        run_id: &run.run,
+        run_name: name,
+        run_uuid: &run.run,
+        start_time: ms(run.started_us),
+        status,
+        user_id: run.context["user_id"].as_str().unwrap_or(&run.user),
+    }
 }
 
-fn json_of(app: &App, state: &Replicated, run: &TrackedRun, inputs: &Value) -> Value {
-    let metrics = run.metrics.iter().map(|(key, latest)| {
-        json!({
-            "key": key,
-            "value": number(latest.point.value),
-            "timestamp": ms(latest.point.time_us),
-            "step": latest.point.step,
-        })
+fn json_of<'a>(run: &'a TrackedRun, info: Info<'a>, noted: Option<&Value>) -> Shown<'a> {
+    let metrics = run.metrics.iter().map(|(key, latest)| Metric {
+        key,
+        step: latest.point.step,
+        timestamp: ms(latest.point.time_us),
+        value: number(latest.point.value),
     });
-    let params = run
-        .params
-        .iter()
-        .map(|(key, value)| json!({ "key": key, "value": plain_param(value) }));
-    let mut tags = run.summary.tags.clone();
-    let info = info(app, state, &run.summary);
-    tags.insert(
-        RUN_NAME.to_owned(),
-        info["run_name"].as_str().unwrap_or_default().to_owned(),
-    );
-    if let Some(parent) = &run.summary.parent {
-        tags.insert(PARENT.to_owned(), parent.clone());
+    let params = run.params.iter().map(|(key, value)| Entry {
+        key,
+        value: match value {
+            Value::String(text) => text.into(),
+            other => plain_param(other).into(),
+        },
+    });
+    let mut tags = BTreeMap::new();
+    for (key, value) in &run.summary.tags {
+        tags.insert(key.as_str(), value.as_str());
     }
-    let data = object([
-        ("metrics", metrics.collect()),
-        ("params", params.collect()),
-        ("tags", pairs(&tags)),
-    ]);
-    object([
-        ("info", info),
-        ("data", without_nothing(data)),
-        ("inputs", inputs::inputs(inputs)),
-        ("outputs", inputs::outputs(inputs)),
-    ])
+    tags.insert(RUN_NAME, info.run_name);
+    if let Some(parent) = &run.summary.parent {
+        tags.insert(PARENT, parent);
+    }
+    let tags = tags.into_iter().map(|(key, value)| Entry {
+        key,
+        value: value.into(),
+    });
+    Shown {
+        data: Data {
+            metrics: metrics.collect(),
+            params: params.collect(),
+            tags: tags.collect(),
+        },
+        info,
+        inputs: noted.map_or_else(|| json!({}), inputs::inputs),
+        outputs: noted.map_or_else(|| json!({}), inputs::outputs),
+    }
 }
 
 /// Runs as clients read them.
-async fn json_of_all(app: &App, runs: &[TrackedRun]) -> Result<Vec<Value>, Failure> {
+async fn json_of_all<'a>(app: &App, runs: &'a [TrackedRun]) -> Result<Vec<Shown<'a>>, Failure> {
     let ids: Vec<&str> = runs.iter().map(|run| run.summary.run.as_str()).collect();
-    let inputs = inputs::of_runs(app, &ids).await?;
-    Ok(app.driver.read(|state| {
+    let noted = inputs::of_runs(app, &ids).await?;
+    let infos: Vec<Info<'a>> = app.driver.read(|state| {
         let runs = runs.iter();
-        let none = Value::Null;
-        runs.map(|run| {
-            let inputs = inputs.get(&run.summary.run).unwrap_or(&none);
-            json_of(app, state, run, inputs)
-        })
-        .collect()
-    }))
+        runs.map(|run| info(app, state, &run.summary)).collect()
+    });
+    let runs = runs.iter().zip(infos);
+    Ok(runs
+        .map(|(run, info)| json_of(run, info, noted.get(&run.summary.run)))
+        .collect())
 }
 
-async fn shown(app: &App, run: &str) -> Result<Json<Value>, Failure> {
-    let found = app
-        .tracking
-        .run(run)
-        .await?
-        .ok_or_else(|| Failure::unknown("run", run))?;
-    let mut found = json_of_all(app, &[found]).await?;
-    Ok(answer(object([("run", found.pop().into())])))
+async fn shown(app: &App, run: &str) -> Result<Response, Failure> {
+    #[derive(Serialize)]
+    struct One<'a> {
+        run: Option<Shown<'a>>,
+    }
+    let found = app.tracking.run(run).await?;
+    let found = [found.ok_or_else(|| Failure::unknown("run", run))?];
+    let run = json_of_all(app, &found).await?.pop();
+    Ok(Json(One { run }).into_response())
 }
 
 /// A run to begin.
@@ -206,7 +257,7 @@ pub struct New {
 }
 
 /// POST runs/create.
-pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
+pub async fn create(Ask(call, new): Ask<New>) -> Result<Response, Failure> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
     let id = new.experiment_id.as_deref().filter(|id| !id.is_empty());
@@ -302,7 +353,7 @@ fn made_up_name() -> Result<String, Failure> {
 }
 
 /// GET runs/get.
-pub async fn show(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
+pub async fn show(Ask(call, wanted): Ask<ById>) -> Result<Response, Failure> {
     let run = find(&call, wanted.id()?).await?;
     shown(&call.app, &run.run).await
 }
@@ -321,8 +372,17 @@ pub struct Search {
     page: Page,
 }
 
+/// A page of runs.
+#[derive(Serialize)]
+struct Runs<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_page_token: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    runs: Vec<Shown<'a>>,
+}
+
 /// POST runs/search.
-pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failure> {
+pub async fn search(Ask(call, search): Ask<Search>) -> Result<Response, Failure> {
     let filter = search.filter.as_deref();
     let (filter, order) = searched(filter, &search.order_by.0, &RUNS_OF_MLFLOW)?;
     let place = search
@@ -345,12 +405,11 @@ pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failu
         ..RunSearch::default()
     };
     let found = call.app.search_runs(&call.identity, &search, None).await?;
-    let next = place_behind(&search, &found);
-    let runs = json_of_all(&call.app, &found.runs).await?;
-    Ok(answer(object([
-        ("runs", runs.into()),
-        ("next_page_token", next.into()),
-    ])))
+    let page = Runs {
+        next_page_token: place_behind(&search, &found),
+        runs: json_of_all(&call.app, &found.runs).await?,
+    };
+    Ok(Json(page).into_response())
 }
 
 /// What becomes of a run.
