@@ -11,6 +11,8 @@ on_each_database! {
     runs_are_found_by_what_they_have_recorded,
     pages_stay_what_they_are_while_runs_come,
     a_page_has_what_the_caller_may_see,
+    rare_values_are_found_like_common_ones,
+    a_page_has_texts_and_numbers_as_they_were_recorded,
 }
 
 async fn run(tracking: &Tracking, number: u64, loss: f64, lr: &str, team: &str) {
@@ -152,4 +154,54 @@ async fn a_page_has_what_the_caller_may_see(place: Place) {
     assert_eq!(run.params["lr"], "0.1");
     assert!(run.metrics["val loss"].point.value.is_nan());
     assert!(page.has_more);
+}
+
+async fn rare_values_are_found_like_common_ones(place: Place) {
+    let tracking = place.open().await;
+    place
+        .execute(
+            "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < 3000) \
+             INSERT INTO tracked_run (run, user_name, started_us) SELECT 'run-' || n, 'ana', n FROM numbers ORDER BY n; \
+             INSERT INTO run_tag (run_id, name, value) \
+             SELECT id, 'age', CASE WHEN started_us <= 1500 THEN 'old' ELSE 'new' END FROM tracked_run ORDER BY id; \
+             INSERT INTO run_tag (run_id, name, value) SELECT id, 'best', 'yes' FROM tracked_run WHERE started_us % 1000 = 0; \
+             INSERT INTO run_param (run_id, name, value) VALUES \
+             ((SELECT id FROM tracked_run WHERE run = 'run-5'), 'warm', 'true'), \
+             ((SELECT id FROM tracked_run WHERE run = 'run-6'), 'warm', '\"True\"'), \
+             ((SELECT id FROM tracked_run WHERE run = 'run-7'), 'warm', 'false')",
+        )
+        .await;
+    for (filter, order, expected) in [
+        ("tags.best = 'yes'", "", vec![3000, 2000, 1000]),
+        ("tags.best = 'yes'", "start_time", vec![1000, 2000, 3000]),
+        ("tags.best = 'no'", "", vec![]),
+        (
+            "tags.age = 'new' and tags.best = 'yes'",
+            "",
+            vec![3000, 2000],
+        ),
+        ("tags.best = 'yes' and tags.age = 'old'", "", vec![1000]),
+        ("params.warm = 'True'", "", vec![6, 5]),
+        // Rare among the newest runs alone.
+        ("tags.age = 'old'", "", (1491..=1500).rev().collect()),
+    ] {
+        let runs = found(&tracking, &search(filter, order)).await.unwrap();
+        let expected: Vec<String> = expected.iter().map(|run| format!("run-{run}")).collect();
+        assert_eq!(runs, expected, "{filter} by {order}");
+    }
+}
+
+async fn a_page_has_texts_and_numbers_as_they_were_recorded(place: Place) {
+    let tracking = place.open().await;
+    let text = "[\"größe\", \\u0041]\n\t\u{1}🙂";
+    run(&tracking, 1, -f64::MIN_POSITIVE, text, text).await;
+    let search = RunSearch {
+        with_details: true,
+        ..search("metrics.`val loss` < 0", "")
+    };
+    let all = |runs: &[&_]| vec![true; runs.len()];
+    let run = &tracking.search(&search, all).await.unwrap().runs[0];
+    assert_eq!(run.summary.tags["team"], text);
+    assert_eq!(run.params["lr"], text);
+    assert_eq!(run.metrics["val loss"].point.value, -f64::MIN_POSITIVE);
 }
