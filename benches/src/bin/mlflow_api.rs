@@ -1,5 +1,5 @@
-//! Calls of MLflow's clients a second, beside MLflow's own server on the same machine: `log-batch` of ten metrics, and a
-//! search among many runs. The server is `mlflow` on the PATH (`pip install mlflow`); without one there is no ratio.
+//! Calls of MLflow's clients a second, beside MLflow's own server on the same machine: `log-batch` of ten metrics, and
+//! searches among many runs. The server is `mlflow` on the PATH (`pip install mlflow`); without one there is no ratio.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -10,11 +10,14 @@ use hyper_util::rt::TokioIo;
 use platform_benches::{percentile_ms, print, three_sizes, time_calls};
 use platform_e2e::Platform;
 use serde_json::{Value, json};
+use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
+use std::ops::Range;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
@@ -22,27 +25,68 @@ const CALLERS: usize = 8;
 const MEASURED: Duration = Duration::from_secs(5);
 const METRICS: u64 = 10;
 const RUNS: u64 = 10_000;
+const PAGE: u64 = 100;
+/// A search is repeated so often, or, if it is slow, [`LEAST_TIMES`] and until [`MEASURED`] is over.
+const MOST_TIMES: usize = 41;
+const LEAST_TIMES: usize = 5;
+/// Name, filter and order.
+const SEARCHES: [(&str, &str, &[&str]); 5] = [
+    ("newest", "", &[]),
+    ("common tag", "tags.team = 'nlp'", &[]),
+    ("rare tag", "tags.release = 'candidate'", &[]),
+    (
+        "metric filter and order",
+        "metrics.loss < 0.5 and params.lr != '3'",
+        &["metrics.loss ASC"],
+    ),
+    ("parameter order", "", &["params.lr ASC"]),
+];
+
+/// One of the runs that are searched. A quarter have the common tag, and a hundredth the rare one.
+fn searched_run(number: u64) -> Value {
+    let team = ["nlp", "vision", "speech", "ads"][number as usize % 4];
+    let mut tags = vec![json!({ "key": "team", "value": team })];
+    if number.is_multiple_of(100) {
+        tags.push(json!({ "key": "release", "value": "candidate" }));
+    }
+    let loss = (number * 7919 % 10_007) as f64 / 10_007.0;
+    json!({
+        "run_name": format!("run {number}"),
+        "start_time": (number + 1) * 1000,
+        "tags": tags,
+        "params": [{ "key": "lr", "value": (number % 10).to_string() }],
+        "metrics": [{ "key": "loss", "value": loss, "timestamp": 1, "step": 1 }],
+    })
+}
+
+type Connection = SendRequest<Full<Bytes>>;
 
 /// A server with a connection for each caller.
 struct Server {
-    connections: Vec<Mutex<SendRequest<Full<Bytes>>>>,
+    address: SocketAddr,
+    connections: Vec<Mutex<Option<Connection>>>,
     token: Option<String>,
 }
 
 impl Server {
-    async fn open(address: SocketAddr, token: Option<String>) -> Result<Self> {
-        let mut connections = Vec::new();
-        for _ in 0..CALLERS {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-            tokio::spawn(connection);
-            connections.push(Mutex::new(sender));
-        }
-        Ok(Self { connections, token })
+    fn new(address: SocketAddr, token: Option<String>) -> Arc<Self> {
+        Arc::new(Self {
+            address,
+            connections: (0..CALLERS).map(|_| Mutex::new(None)).collect(),
+            token,
+        })
     }
 
-    async fn ask(&self, caller: usize, path: &str, body: &Value) -> Result<Value> {
+    async fn connect(&self) -> Result<Connection> {
+        let stream = TcpStream::connect(self.address).await?;
+        stream.set_nodelay(true)?;
+        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+
+    /// The answer, and the time until its last byte.
+    async fn time(&self, caller: usize, path: &str, body: &Value) -> Result<(Value, Duration)> {
         let mut request = Request::post(format!("/api/2.0/mlflow/{path}"))
             .header(header::HOST, "localhost")
             .header(header::CONTENT_TYPE, "application/json");
@@ -50,189 +94,239 @@ impl Server {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(Full::from(body.to_string()))?;
-        let mut sender = self.connections[caller].lock().await;
+        let mut kept = self.connections[caller].lock().await;
+        // MLflow's server closes a connection that is idle for some seconds.
+        let open = kept.take().filter(|sender| !sender.is_closed());
+        let sender = kept.insert(match open {
+            Some(sender) => sender,
+            None => self.connect().await?,
+        });
         sender.ready().await?;
+        let began = Instant::now();
         let answer = sender.send_request(request).await?;
         let status = answer.status();
         let body = answer.into_body().collect().await?.to_bytes();
+        let took = began.elapsed();
         ensure!(
             status.is_success(),
             "{path}: {status} {}",
             String::from_utf8_lossy(&body)
         );
-        Ok(serde_json::from_slice(&body)?)
+        Ok((serde_json::from_slice(&body)?, took))
     }
 
-    async fn begin_run(&self, caller: usize, experiment: &Value) -> Result<String> {
-        let new = json!({ "experiment_id": experiment, "start_time": 1 });
-        let run = self.ask(caller, "runs/create", &new).await?;
+    async fn ask(&self, caller: usize, path: &str, body: &Value) -> Result<Value> {
+        Ok(self.time(caller, path, body).await?.0)
+    }
+
+    async fn new_experiment(&self, name: &str) -> Result<String> {
+        let new = json!({ "name": name });
+        let made = self.ask(0, "experiments/create", &new).await?;
+        let id = made["experiment_id"].as_str();
+        Ok(id.context("an experiment without an id")?.to_owned())
+    }
+
+    async fn begin_run(&self, caller: usize, new: &Value) -> Result<String> {
+        let run = self.ask(caller, "runs/create", new).await?;
         let id = run["run"]["info"]["run_id"].as_str();
         Ok(id.context("a run without an id")?.to_owned())
     }
 }
 
-/// What was measured of a server.
-struct Measured {
-    batches_per_second: f64,
-    batch_p99_ms: f64,
-    /// By the number of runs.
-    search_ms: Vec<(u64, f64)>,
-}
-
-async fn measure(server: Server) -> Result<Measured> {
-    let server = Arc::new(server);
-    let experiment = server
-        .ask(0, "experiments/create", &json!({ "name": "bench" }))
-        .await?;
-    let experiment = Arc::new(experiment["experiment_id"].clone());
-
+/// How long each `log-batch` took, sorted.
+async fn log_batches(server: &Arc<Server>) -> Result<Vec<Duration>> {
+    let experiment = server.new_experiment("logged").await?;
+    let new = json!({ "experiment_id": experiment, "start_time": 1 });
     let mut runs = Vec::new();
     for caller in 0..CALLERS {
-        runs.push(server.begin_run(caller, &experiment).await?);
+        runs.push(server.begin_run(caller, &new).await?);
     }
     let (runs, steps) = (Arc::new(runs), Arc::new(AtomicU64::new(0)));
     let until = Instant::now() + MEASURED;
-    let asked = Arc::clone(&server);
-    let times = time_calls(
-        CALLERS,
-        move || Instant::now() < until,
-        move |caller| {
-            let (server, runs) = (Arc::clone(&asked), Arc::clone(&runs));
-            let step = steps.fetch_add(1, Ordering::Relaxed);
-            async move {
-                let metrics = (0..METRICS).map(|metric| {
-                json!({ "key": format!("m{metric}"), "value": 0.5, "timestamp": step, "step": step })
-            });
-                let metrics: Vec<Value> = metrics.collect();
-                let batch = json!({ "run_id": runs[caller], "metrics": metrics });
-                server.ask(caller, "runs/log-batch", &batch).await.map(drop)
-            }
-        },
-    );
-    let times = times.await?;
-
-    let mut search_ms = Vec::new();
-    let made = Arc::new(AtomicU64::new(0));
-    for size in three_sizes(RUNS)? {
-        let (goal, filled, experiment_of) = (
-            Arc::clone(&made),
-            Arc::clone(&server),
-            Arc::clone(&experiment),
-        );
-        let goes_on = {
-            let made = Arc::clone(&made);
-            move || made.load(Ordering::Relaxed) < size
+    let server = Arc::clone(server);
+    let log = move |caller: usize| {
+        let (server, runs) = (Arc::clone(&server), Arc::clone(&runs));
+        let step = steps.fetch_add(1, Ordering::Relaxed);
+        let metric = |metric| {
+            let key = format!("m{metric}");
+            json!({ "key": key, "value": 0.5, "timestamp": step, "step": step })
         };
-        time_calls(CALLERS, goes_on, move |caller| {
-            let (server, experiment) = (Arc::clone(&filled), Arc::clone(&experiment_of));
-            let number = goal.fetch_add(1, Ordering::Relaxed);
-            async move {
-                let run = server.begin_run(caller, &experiment).await?;
-                let loss = (number * 7919 % 10_007) as f64 / 10_007.0;
-                let metrics = json!([{ "key": "loss", "value": loss, "timestamp": 1, "step": 1 }]);
-                let params = json!([{ "key": "lr", "value": (number % 10).to_string() }]);
-                let batch = json!({ "run_id": run, "metrics": metrics, "params": params });
-                server.ask(caller, "runs/log-batch", &batch).await.map(drop)
+        let metrics: Vec<Value> = (0..METRICS).map(metric).collect();
+        let batch = json!({ "run_id": runs[caller], "metrics": metrics });
+        async move { server.ask(caller, "runs/log-batch", &batch).await.map(drop) }
+    };
+    time_calls(CALLERS, move || Instant::now() < until, log).await
+}
+
+/// Makes runs through the API.
+async fn fill(server: &Server, experiment: &str, numbers: Range<u64>) -> Result<()> {
+    let callers = (0..CALLERS).map(|caller| {
+        let numbers = numbers.clone().skip(caller).step_by(CALLERS);
+        async move {
+            for run in numbers.map(searched_run) {
+                let new = json!({
+                    "experiment_id": experiment, "run_name": run["run_name"],
+                    "start_time": run["start_time"], "tags": run["tags"],
+                });
+                let id = server.begin_run(caller, &new).await?;
+                let batch =
+                    json!({ "run_id": id, "metrics": run["metrics"], "params": run["params"] });
+                server.ask(caller, "runs/log-batch", &batch).await?;
             }
-        })
-        .await?;
-        let search = json!({
-            "experiment_ids": [*experiment], "filter": "metrics.loss < 0.5 and params.lr != '3'",
-            "order_by": ["metrics.loss ASC"], "max_results": 100,
-        });
-        let mut times = Vec::new();
-        for _ in 0..10 {
-            let began = Instant::now();
-            let found = server.ask(0, "runs/search", &search).await?;
-            times.push(began.elapsed());
+            anyhow::Ok(())
+        }
+    });
+    futures::future::try_join_all(callers).await.map(drop)
+}
+
+/// The median milliseconds of a search in an experiment of each server. They are asked in turns, so that whatever else the
+/// machine does slows all alike, and must find the same runs.
+async fn search(
+    servers: &[(Arc<Server>, String)],
+    filter: &str,
+    order: &[&str],
+) -> Result<Vec<f64>> {
+    let mut times = vec![Vec::new(); servers.len()];
+    let until = Instant::now() + MEASURED;
+    for round in 0..MOST_TIMES {
+        if round >= LEAST_TIMES && Instant::now() > until {
+            break;
+        }
+        let mut first = None;
+        for ((server, experiment), times) in servers.iter().zip(&mut times) {
+            let search = json!({
+                "experiment_ids": [experiment], "filter": filter, "order_by": order, "max_results": PAGE,
+            });
+            let (found, took) = server.time(0, "runs/search", &search).await?;
+            times.push(took);
+            let runs = found["runs"].as_array().context("nothing found")?.iter();
+            let names: Vec<Value> = runs.map(|run| run["info"]["run_name"].clone()).collect();
             ensure!(
-                found["runs"]
-                    .as_array()
-                    .is_some_and(|runs| !runs.is_empty()),
-                "nothing found"
+                *first.get_or_insert_with(|| names.clone()) == names,
+                "the servers find different runs for {search}"
             );
         }
-        times.sort();
-        search_ms.push((size, percentile_ms(&times, 0.5)));
     }
-    Ok(Measured {
-        batches_per_second: times.len() as f64 / MEASURED.as_secs_f64(),
-        batch_p99_ms: percentile_ms(&times, 0.99),
-        search_ms,
-    })
+    times.iter_mut().for_each(|times| times.sort());
+    Ok(times
+        .iter()
+        .map(|times| percentile_ms(times, 0.5))
+        .collect())
 }
 
 /// MLflow's own server, which ends with this.
-struct Peer(Child);
+struct Peer {
+    process: Child,
+    address: SocketAddr,
+    folder: TempDir,
+}
+
+impl Peer {
+    async fn start() -> Result<Option<Self>> {
+        let folder = tempfile::tempdir()?;
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let started = Command::new("mlflow")
+            .args(["server", "--host", "127.0.0.1"])
+            .args(["--port", &address.port().to_string()])
+            .args(["--backend-store-uri", "sqlite:///mlflow.db"])
+            .current_dir(folder.path())
+            .env("MLFLOW_DISABLE_TELEMETRY", "true")
+            // The processes for its background jobs would take processor time from both servers.
+            .env("MLFLOW_SERVER_ENABLE_JOB_EXECUTION", "false")
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        let Ok(process) = started else {
+            return Ok(None);
+        };
+        let peer = Self {
+            process,
+            address,
+            folder,
+        };
+        let patience = Instant::now() + Duration::from_secs(120);
+        while TcpStream::connect(address).await.is_err() {
+            ensure!(Instant::now() < patience, "mlflow server does not answer");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        Ok(Some(peer))
+    }
+
+    /// Writes runs into its database.
+    fn fill(&self, experiment: &str, numbers: Range<u64>) -> Result<()> {
+        let runs: Value = numbers.map(searched_run).collect();
+        let mut python = Command::new("python3")
+            .args(["-c", include_str!("mlflow_api_fill.py")])
+            .args(["mlflow.db", experiment])
+            .current_dir(self.folder.path())
+            .stdin(Stdio::piped())
+            .spawn()?;
+        let input = python.stdin.as_mut().context("no standard input")?;
+        let written = input.write_all(runs.to_string().as_bytes());
+        ensure!(python.wait()?.success(), "MLflow's database was not filled");
+        Ok(written?)
+    }
+}
 
 impl Drop for Peer {
     fn drop(&mut self) {
         // It ends its workers itself.
-        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
-        let _ = self.0.wait();
+        let id = self.process.id().to_string();
+        let _ = Command::new("kill").arg(id).status();
+        let _ = self.process.wait();
     }
-}
-
-async fn measure_peer() -> Result<Option<Measured>> {
-    let folder = tempfile::tempdir()?;
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let started = Command::new("mlflow")
-        .args([
-            "server",
-            "--host",
-            "127.0.0.1",
-            "--port",
-            &address.port().to_string(),
-        ])
-        .args(["--backend-store-uri", "sqlite:///mlflow.db"])
-        .current_dir(folder.path())
-        .env("MLFLOW_DISABLE_TELEMETRY", "true")
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
-    let Ok(started) = started else {
-        return Ok(None);
-    };
-    let _peer = Peer(started);
-    let patience = Instant::now() + Duration::from_secs(120);
-    while TcpStream::connect(address).await.is_err() {
-        ensure!(Instant::now() < patience, "mlflow server does not answer");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    measure(Server::open(address, None).await?).await.map(Some)
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let platform = Platform::start();
     let http = platform.http();
-    let ours = measure(Server::open(http.address, http.token).await?).await?;
-    drop(platform);
-    let peer = measure_peer().await?;
-    let ratio = |of: &dyn Fn(&Measured) -> f64| peer.as_ref().map(of);
+    let peer = Peer::start().await?;
+    let theirs = peer.as_ref().map(|peer| Server::new(peer.address, None));
+    // Ours first.
+    let mut servers = Vec::new();
+    for server in std::iter::once(Server::new(http.address, http.token)).chain(theirs) {
+        let experiment = server.new_experiment("searched").await?;
+        servers.push((server, experiment));
+    }
+
+    let mut filled = 0;
+    for runs in three_sizes(RUNS)? {
+        let (ours, experiment) = &servers[0];
+        fill(ours, experiment, filled..runs).await?;
+        if let Some(peer) = &peer {
+            peer.fill(&servers[1].1, filled..runs)?;
+        }
+        filled = runs;
+        for (kind, filter, order) in SEARCHES {
+            let ms = search(&servers, filter, order).await?;
+            let (ours, peer) = (ms[0], ms.get(1));
+            print(
+                "mlflow_search",
+                ours,
+                "ms",
+                "a tenth of MLflow's server",
+                json!({ "kind": kind, "runs": runs, "peer": peer, "ratio": peer.map(|peer| peer / ours) }),
+            );
+        }
+    }
+
+    // Last, when all workers of MLflow's server have long been up.
+    let mut batches = Vec::new();
+    for (server, _) in &servers {
+        batches.push(log_batches(server).await?);
+    }
+    let per_second = |times: &Vec<Duration>| times.len() as f64 / MEASURED.as_secs_f64();
+    let (ours, peer) = (per_second(&batches[0]), batches.get(1).map(per_second));
     print(
         "mlflow_api",
-        ours.batches_per_second,
+        ours,
         "log-batch/s",
         "20 times MLflow's server",
         json!({
-            "callers": CALLERS, "metrics": METRICS, "p99_ms": ours.batch_p99_ms,
-            "peer": ratio(&|peer| peer.batches_per_second),
-            "ratio": ratio(&|peer| ours.batches_per_second / peer.batches_per_second),
+            "callers": CALLERS, "metrics": METRICS, "p99_ms": percentile_ms(&batches[0], 0.99),
+            "peer": peer, "ratio": peer.map(|peer| ours / peer),
         }),
     );
-    for (place, (runs, search_ms)) in ours.search_ms.iter().enumerate() {
-        print(
-            "mlflow_search",
-            *search_ms,
-            "ms",
-            "a tenth of MLflow's server",
-            json!({
-                "runs": runs,
-                "peer": ratio(&|peer| peer.search_ms[place].1),
-                "ratio": ratio(&|peer| peer.search_ms[place].1 / search_ms),
-            }),
-        );
-    }
     Ok(())
 }
