@@ -244,7 +244,7 @@ impl Peer {
             address,
             folder,
         };
-        let patience = Instant::now() + Duration::from_secs(120);
+        let patience = Instant::now() + Duration::from_secs(600);
         while TcpStream::connect(address).await.is_err() {
             ensure!(Instant::now() < patience, "mlflow server does not answer");
             tokio::time::sleep(Duration::from_millis(200)).await;
