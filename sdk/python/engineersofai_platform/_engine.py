@@ -7,7 +7,6 @@ daemons started with the first run, and again in a forked child once it records 
 from __future__ import annotations
 
 import os
-import random
 import threading
 import time
 
@@ -157,6 +156,8 @@ class Sender:
             time.sleep(0.1)
             return 0.0
         longest = min(LONGEST_BACK_OFF_SECONDS, 0.5 * 2.0 ** min(self._failures, 10))
+        import random
+
         return longest * random.uniform(0.5, 1.0)
 
     def _pass(self, client: Any) -> None:
