@@ -29,11 +29,14 @@ pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
     if args.dev {
         return dev::run(printer, args).await;
     }
-    // The parser leaves no trace of it.
-    let is_separated = std::env::args_os().any(|word| word == "--");
     // What is wrong with the folder is said before a server is looked for.
-    let prepared = prepare::prepare(args, is_separated)?;
+    let prepared = prepare::prepare(args, is_separated())?;
     submit(&global.client()?, printer, prepared).await
+}
+
+/// Whether the command line has a `--`. The parser leaves no trace of it.
+pub fn is_separated() -> bool {
+    std::env::args_os().any(|word| word == "--")
 }
 
 /// A packed folder, and a request that the platform would admit.

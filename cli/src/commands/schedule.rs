@@ -222,6 +222,20 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         )
         .hint("for many runs, schedule a pipeline that maps a step"));
     }
+    // A mistaken word would be taken for a program, and fail only at night.
+    if let Some(word) = args
+        .command
+        .first()
+        .filter(|word| !word.contains(['.', '/']))
+        && !run::is_separated()
+    {
+        return Err(Failure::usage(format!(
+            "`{word}` is neither a file nor a subcommand of `platform schedule`"
+        ))
+        .hint(format!(
+            "name the file, as in {word}.py; a program goes behind `--`"
+        )));
+    }
     let triggers = when.triggers(&args.folder)?;
     let (name, dry_run) = (args.name.clone(), args.dry_run);
     let prepared = run::prepare::prepare(args, true)?;

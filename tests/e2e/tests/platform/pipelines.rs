@@ -272,6 +272,7 @@ fn schedules_start_on_new_data_after_a_pipeline_and_at_times_and_pause_after_fai
     let schedule =
         |arguments: &[&str]| platform.cli_in(&folder, &[&["schedule"], arguments].concat());
     let view = |name: &str| platform.http().get(&format!("/v1/schedules/{name}"));
+    schedule(&["load", "--cron", "@daily"]).expect(2);
     schedule(&["chain.py:load", "--on-change", "rows.csv"]).expect(2);
     schedule(&["chain.py:load", "--cron", "0 0 30 2 *"]).expect(2);
     let on_change = [
