@@ -214,10 +214,12 @@ def test_a_look_that_is_under_way_when_the_server_stops_is_told(incomes, script)
 
         drift.compare = compare_once_it_closes
         reference = json.load(open({str(incomes / "reference.json")!r}))
-        watched = Closing(reference, 0.01, CollectorRegistry())
+        recording = watch.Recording()
+        watched = Closing(reference, 0.01, CollectorRegistry(), recording)
         watched.see([[50.0, 50.0]] * 300, [True] * 300)
         looks.wait()
         watched.close()
+        recording.close()
         os._exit(0)
         """,
         PLATFORM_RUN_ID="run-7",

@@ -402,13 +402,13 @@ impl World {
         match request.command {
             Some(mut command) => {
                 if self.planted == Some(Defect::TagFilledIn)
-                    && let Command::Submit(commands::Submit { spec, .. }) = &mut command
+                    && let Command::Submit(commands::Submit { spec, .. }) = &mut *command
                 {
                     let team = spec.tags.entry("team".to_owned());
                     team.or_insert_with(|| "unknown".to_owned());
                 }
                 let asked = Asked::User { call, attempt };
-                self.propose(m, "user:ana".to_owned(), Some(request.key), command, asked);
+                self.propose(m, "user:ana".to_owned(), Some(request.key), *command, asked);
             }
             None if self.planted == Some(Defect::StaleRead) => {
                 self.answer_read(m, call, &request);

@@ -32,7 +32,7 @@ pub struct Call {
 #[derive(Debug, Clone)]
 pub struct Request {
     /// Absent: a linearizable read.
-    pub command: Option<Command>,
+    pub command: Option<Box<Command>>,
     pub key: String,
     pub attempt: u32,
     /// What a read must know of.
@@ -290,7 +290,7 @@ impl World {
             _ => format!("call-{call}"),
         };
         let request = Request {
-            command: wish.command.clone(),
+            command: wish.command.clone().map(Box::new),
             key,
             attempt,
             must_see: wish.must_see.clone(),

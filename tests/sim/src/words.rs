@@ -54,7 +54,7 @@ impl World {
             } => {
                 let asked = request
                     .command
-                    .as_ref()
+                    .as_deref()
                     .map_or("a read".to_owned(), command);
                 let member = self.members[*member].id;
                 format!(
