@@ -13,7 +13,7 @@ use coordinator_core::state::{Command, Entry, Event, ParentChange, QuotaChange, 
 use fixtures::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-use steps::*;
+use steps::{Step, *};
 
 const NODES: [(&str, &str, &str); 4] = [
     ("node-1", "default", "2xA100-80G"),
