@@ -36,6 +36,10 @@ const PURE: &[(&str, &[&str])] = &[
     ),
     ("tests/checker", &["coordinator-core"]),
     (
+        "coordinator/reports",
+        &["jiff", "schemars", "serde", "serde_json"],
+    ),
+    (
         "coordinator/simulation",
         &[
             "coordinator-core",
@@ -70,10 +74,30 @@ const DIRECTIONS: &[(&str, &str, &[&str])] = &[
         &["coordinator-core"],
     ),
     (
+        "coordinator-delivery",
+        "coordinator/delivery",
+        &["platform-transport"],
+    ),
+    (
+        "coordinator-finance",
+        "coordinator/finance",
+        &["coordinator-core"],
+    ),
+    ("coordinator-reports", "coordinator/reports", &[]),
+    (
+        "coordinator-sign-on",
+        "coordinator/sign-on",
+        &["platform-transport"],
+    ),
+    (
         "coordinator",
         "coordinator",
         &[
             "coordinator-core",
+            "coordinator-delivery",
+            "coordinator-finance",
+            "coordinator-reports",
+            "coordinator-sign-on",
             "coordinator-replica",
             "coordinator-tracking",
             "platform-proto",

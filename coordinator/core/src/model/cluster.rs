@@ -73,6 +73,9 @@ pub const FIRST_NODE_LEVEL: u32 = 11;
 /// Pipelines, schedules, and alerts of live accuracy.
 pub const PIPELINES_LEVEL: u32 = 12;
 
+/// Notifications, sign-on, the time zone of the calendar, cost centres, and what reports of adoption count.
+pub const PEOPLE_LEVEL: u32 = 13;
+
 /// The longest that a join token may wait for its use.
 pub const LONGEST_JOIN_US: u64 = 3_600 * 1_000_000;
 

@@ -1,0 +1,1 @@
+//! Sends notifications to webhooks and mail servers, at addresses that are allowed.

@@ -1,0 +1,1 @@
+//! Costs as finance reads them: FOCUS files, chargeback and shared cost.

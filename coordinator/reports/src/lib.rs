@@ -1,0 +1,1 @@
+//! Figures of adoption and friction, computed from events without I/O.
