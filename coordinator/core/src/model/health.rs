@@ -216,7 +216,7 @@ impl KnownFault {
         }
     }
 
-    fn is_about(&self, fault: &Fault) -> bool {
+    pub(crate) fn is_about(&self, fault: &Fault) -> bool {
         self.fault.name == fault.name && self.fault.device == fault.device
     }
 

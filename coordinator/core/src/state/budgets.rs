@@ -321,6 +321,7 @@ impl State {
             };
             self.budgets.reschedule(&name);
             if let Some(action) = action {
+                self.notify_of_budget(&name, due_us);
                 self.push_audit(ACTOR, action, name, detail);
             }
         }

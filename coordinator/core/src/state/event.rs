@@ -55,6 +55,8 @@ pub enum Event {
     },
     /// A schedule was changed or triggered.
     ScheduleChanged,
+    /// A channel of notifications, its queue or their settings changed.
+    NotificationsChanged,
     /// A run holds devices.
     RunPlaced {
         /// Run.

@@ -140,6 +140,16 @@ impl State {
                 reason: known.fault.words.clone(),
             };
         }
+        // A fault that only has a new time or response was reported before.
+        let unreported: Vec<String> = news
+            .iter()
+            .filter(|new| {
+                !before
+                    .iter()
+                    .any(|old| !old.is_released && old.is_about(&new.fault))
+            })
+            .map(|known| known.in_words())
+            .collect();
         let mut stopped: Vec<(RunId, String)> = Vec::new();
         for known in news {
             if known.response != FaultResponse::Quarantine {
@@ -154,6 +164,9 @@ impl State {
         }
         let is_ready_again = node.is_ready() && !was_ready;
         self.note_node(name);
+        if !unreported.is_empty() {
+            self.notify_of_node(name, "has a fault", &unreported.join("\n"));
+        }
         let mut events = vec![Event::NodeChanged { node: name.clone() }];
         for (run, why) in stopped {
             events.extend(self.stop_attempt(run, StopReason::Quarantined { why }));

@@ -29,6 +29,7 @@ mod locality;
 mod meters;
 mod models;
 mod nodes;
+mod notifications;
 mod order;
 mod pipelines;
 mod placement;
@@ -65,6 +66,7 @@ pub use invariants::Violation;
 pub use locality::{LONGEST_IMAGE_BYTES, MOST_IMAGES};
 pub use meters::ways_among;
 pub use nodes::unknown_node;
+pub use notifications::Notifications;
 pub use pipelines::Pipelines;
 pub use placement::RecordingRight;
 pub use queues::{Filed, Lines, Queues, Shape};
@@ -127,6 +129,8 @@ pub struct State {
     pipelines: Pipelines,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     schedules: schedules::Schedules,
+    #[serde(default, skip_serializing_if = "Notifications::is_empty")]
+    notifications: Notifications,
     /// Tokens by the hash of their secret.
     tokens: BTreeMap<String, Token>,
     /// Sealed secrets of tenants.
@@ -188,6 +192,7 @@ impl Default for State {
             arrays: BTreeMap::new(),
             pipelines: Pipelines::default(),
             schedules: BTreeMap::new(),
+            notifications: Notifications::default(),
             tokens: BTreeMap::new(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
@@ -257,6 +262,7 @@ impl State {
             Ok(mut events) => {
                 self.follow_pipelines(&mut events);
                 self.follow_runs(&mut events);
+                self.notify_of_ends(&events);
                 if events.iter().any(Event::is_change) {
                     let detail = record.map_or_else(
                         || earlier_audit::detail(command),
@@ -390,6 +396,7 @@ impl State {
             arrays: self.arrays.clone(),
             pipelines: Pipelines::default(),
             schedules: BTreeMap::new(),
+            notifications: Notifications::default(),
             tokens: BTreeMap::new(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),

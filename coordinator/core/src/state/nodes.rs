@@ -157,6 +157,7 @@ impl State {
         }
         let members = node.members.clone();
         self.note_node(name);
+        self.notify_of_node(name, "is lost", "its agent did not renew its lease");
         let mut events = vec![Event::NodeChanged { node: name.clone() }];
         for key in members {
             if self.is_kept(key) {

@@ -150,10 +150,11 @@ impl State {
             EndKind::LaunchFailed { node_fault: true } => {
                 node.launch_failures += 1;
                 if node.launch_failures >= MOST_LAUNCH_FAILURES && node.is_ready() {
-                    node.condition = NodeCondition::Cordoned {
-                        reason: failed_launches_in_words(node.launch_failures, &end.message),
-                    };
+                    let reason = failed_launches_in_words(node.launch_failures, &end.message);
+                    let why = format!("{} {FAILED_IN_A_ROW}", node.launch_failures);
+                    node.condition = NodeCondition::Cordoned { reason };
                     self.note_node(name);
+                    self.notify_of_node(name, "is cordoned", &why);
                     return vec![Event::NodeChanged { node: name.clone() }];
                 }
             }

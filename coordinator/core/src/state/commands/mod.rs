@@ -9,6 +9,7 @@ mod cluster;
 mod deployments;
 mod health;
 mod nodes;
+mod notifications;
 mod outbox;
 mod pipelines;
 mod plans;
@@ -25,6 +26,7 @@ pub use cluster::*;
 pub use deployments::*;
 pub use health::*;
 pub use nodes::*;
+pub use notifications::*;
 pub use outbox::*;
 pub use pipelines::*;
 pub use plans::*;
@@ -123,6 +125,13 @@ commands! {
     StartScheduled(StartScheduled) = "schedule.start",
     CheckData(CheckData) = "schedule.check",
     NoteFingerprint(NoteFingerprint) = "schedule.fingerprint",
+    SetChannel(SetChannel) = "channel.set",
+    RemoveChannel(RemoveChannel) = "channel.remove",
+    SetMailServer(SetMailServer) = "notification.mail-server",
+    AllowNetwork(AllowNetwork) = "notification.network",
+    Notify(Notify) = "notification.queue",
+    ComposeMessage(ComposeMessage) = "notification.compose",
+    NoteDelivery(NoteDelivery) = "notification.deliver",
     Place(Place) = "plan.place",
     Preempt(Preempt) = "plan.preempt",
     KeepDecisions(KeepDecisions) = "decisions.keep",

@@ -161,6 +161,7 @@ impl State {
         };
         release.enter(first, time_us);
         deployment.releases.insert(request.version, release);
+        self.notify_of_approval(model, request.version);
         Ok(changed)
     }
 
@@ -328,6 +329,7 @@ impl State {
         release.drifted.clone_from(columns);
         if let Some(cause) = release.drift_words().filter(|_| has_begun) {
             self.raise_alert(model, &cause);
+            self.notify_of_drift(model, &cause);
         }
         Ok(vec![changed(model)])
     }
@@ -345,6 +347,7 @@ impl State {
         release.fallen = fallen;
         if let Some(cause) = release.accuracy_words() {
             self.raise_alert(model, &cause);
+            self.notify_of_drift(model, &cause);
         }
         Ok(vec![changed(model)])
     }
