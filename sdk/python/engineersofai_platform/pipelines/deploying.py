@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 
+from .._asking import Refusal
 from .._deployments import LOOK_SECONDS, Deployment, not_released
 from .._errors import say
 from .._http import quoted
-from .connection import Connection, Refusal
+from .connection import Connection
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
