@@ -65,6 +65,7 @@ impl<'a> From<&'a Array> for Owned<'a> {
 }
 
 /// What nearly every route begins with: who calls, and what answers.
+#[derive(Clone)]
 pub struct Call {
     /// The shared parts.
     pub app: App,

@@ -201,7 +201,7 @@ impl Target<'_, '_> {
         let mut error = readings.error;
         let keys = readings.keys.iter().flatten();
         let new = keys.filter(|key| !gathered.places.contains_key(*key));
-        let known = series::find(self.transaction, self.run_id, new).await?;
+        let mut known = series::find(self.transaction, self.run_id, new).await?;
         // For each name of the record, where its points go.
         let mut places: Vec<Option<usize>> = Vec::with_capacity(readings.keys.len());
         for key in readings.keys {
@@ -213,7 +213,7 @@ impl Target<'_, '_> {
                 places.push(place);
                 continue;
             }
-            let stored = known.get(&key).copied();
+            let stored = known.remove(&key);
             let fits = stored.is_some() || self.take_name(gathered).await?;
             let place = fits.then_some(gathered.open.len());
             if fits {

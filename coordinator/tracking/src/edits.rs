@@ -8,10 +8,11 @@ use crate::documents::now_us;
 use crate::error::TrackingError;
 use crate::names::{check_key, check_path, is_tracked_run};
 use crate::points::Point;
+use crate::reads;
 use crate::search::param_text;
 use crate::series::{self, OpenSeries};
 use crate::store::Tracking;
-use crate::views::{Artifact, Author};
+use crate::views::{Artifact, Author, RunSummary};
 use sqlx::AssertSqlSafe;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -81,17 +82,41 @@ impl Target {
         run: &str,
         may_be_deleted: bool,
     ) -> Outcome<Self> {
-        let query = transaction.query("SELECT id, deleted_us FROM tracked_run WHERE run = $1");
-        let found: Option<(i64, Option<i64>)> = query.bind(run).fetch_optional().await?;
-        Ok(match found {
+        let found = reads::summary(transaction, run).await?;
+        Ok(Self::of(run, found, may_be_deleted))
+    }
+
+    fn of(
+        run: &str,
+        found: Option<(i64, RunSummary)>,
+        may_be_deleted: bool,
+    ) -> Result<Self, TrackingError> {
+        match found {
             None => Err(TrackingError::Missing(format!(
                 "run {run:?} does not exist"
             ))),
-            Some((_, Some(_))) if !may_be_deleted => Err(TrackingError::Invalid(format!(
-                "run {run} is deleted; restore it to change it"
-            ))),
+            Some((_, found)) if found.is_deleted && !may_be_deleted => Err(TrackingError::Invalid(
+                format!("run {run} is deleted; restore it to change it"),
+            )),
             Some((id, _)) => Ok(Self { id }),
-        })
+        }
+    }
+
+    async fn store(&self, transaction: &mut Transaction<'_>, batch: Batch) -> Outcome<()> {
+        let params = match self.new_params(transaction, batch.params).await? {
+            Ok(params) => params,
+            Err(refused) => return Ok(Err(refused)),
+        };
+        let metrics = match self.new_points(transaction, batch.metrics).await? {
+            Ok(metrics) => metrics,
+            Err(refused) => return Ok(Err(refused)),
+        };
+        self.store_params(transaction, params).await?;
+        for (name, value) in batch.tags {
+            self.set_tag(transaction, &name, &value).await?;
+        }
+        series::append(transaction, self.id, metrics).await?;
+        Ok(Ok(()))
     }
 
     async fn set_tag(
@@ -185,16 +210,17 @@ impl Target {
         for (name, point) in metrics {
             by_name.entry(name).or_default().push(point);
         }
-        let known = series::find(transaction, self.id, by_name.keys()).await?;
+        let mut found = series::find(transaction, self.id, by_name.keys()).await?;
         let mut all = Vec::with_capacity(by_name.len());
         for (name, mut points) in by_name {
-            let stored = known.get(&name).copied();
+            let stored = found.remove(&name);
             // A point behind the newest one cannot be there yet.
             let is_behind = |point: &Point| {
+                let stored = stored.as_ref();
                 stored.is_none_or(|stored| place(point, &stored.latest) == Ordering::Greater)
             };
             let mut known = HashSet::new();
-            if let Some(stored) = stored.filter(|_| !points.iter().all(is_behind)) {
+            if let Some(stored) = stored.as_ref().filter(|_| !points.iter().all(is_behind)) {
                 let last = series::last_points(transaction, stored, COMPARED_POINTS).await?;
                 known.extend(last.iter().map(bits));
             }
@@ -366,31 +392,37 @@ impl Tracking {
     ///
     /// The run is missing or deleted, a name is not allowed, a parameter has another value, or what the database says.
     pub async fn log_batch(&self, run: &str, batch: Batch) -> Result<(), TrackingError> {
+        self.log_batch_if(run, batch, |_| Ok(())).await
+    }
+
+    /// [`log_batch`](Self::log_batch), unless `permit` refuses the run as it is stored (`None`: there is none). Asking in the
+    /// same transaction saves a read, which costs as much as the write.
+    ///
+    /// # Errors
+    ///
+    /// What `permit` says, or as `log_batch`.
+    pub async fn log_batch_if<E: From<TrackingError> + Send + 'static>(
+        &self,
+        run: &str,
+        batch: Batch,
+        permit: impl FnOnce(Option<&RunSummary>) -> Result<(), E> + Send + 'static,
+    ) -> Result<(), E> {
         batch.check().map_err(TrackingError::Invalid)?;
         let name = run.to_owned();
         self.change(run, move |transaction| {
             Box::pin(async move {
-                let target = match Target::find(transaction, &name, false).await? {
-                    Ok(target) => target,
-                    Err(refused) => return Ok(Err(refused)),
-                };
-                let params = match target.new_params(transaction, batch.params).await? {
-                    Ok(params) => params,
-                    Err(refused) => return Ok(Err(refused)),
-                };
-                let metrics = match target.new_points(transaction, batch.metrics).await? {
-                    Ok(metrics) => metrics,
-                    Err(refused) => return Ok(Err(refused)),
-                };
-                target.store_params(transaction, params).await?;
-                for (name, value) in batch.tags {
-                    target.set_tag(transaction, &name, &value).await?;
+                let found = reads::summary(transaction, &name).await?;
+                if let Err(refused) = permit(found.as_ref().map(|(_, summary)| summary)) {
+                    return Ok(Ok(Err(refused)));
                 }
-                series::append(transaction, target.id, metrics).await?;
-                Ok(Ok(()))
+                let stored = match Target::of(&name, found, false) {
+                    Ok(target) => target.store(transaction, batch).await?,
+                    Err(refused) => Err(refused),
+                };
+                Ok(stored.map(Ok))
             })
         })
-        .await
+        .await?
     }
 
     /// Removes a tag of a run.

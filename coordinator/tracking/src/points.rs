@@ -11,10 +11,11 @@ use sha2::{Digest as _, Sha256};
 
 /// Points of a full chunk.
 pub const CHUNK_POINTS: u64 = 4096;
-/// Points of a small chunk: the open end of a series is rewritten with each append until it holds so
-/// many (3 KiB), then left alone until a full chunk's worth is there. A rewrite of up to a full chunk
-/// on every append would write 25 times as much.
+/// Points of a small chunk (3 KiB). Small chunks are left alone until they make a full one.
 pub(crate) const SMALL_POINTS: u64 = 256;
+/// The last chunk of a series is rewritten with each append until it holds so many points. Each rewrite reads, sums and
+/// writes the whole chunk, and clients of MLflow append one point at a time.
+pub(crate) const OPEN_POINTS: u64 = 32;
 
 const VERSION: u8 = 1;
 const SUMMED_VERSION: u8 = 2;

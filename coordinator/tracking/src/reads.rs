@@ -25,12 +25,10 @@ impl Tracking {
     /// Everything tracked of a run but its points. `None`: nothing was ever recorded.
     pub async fn run(&self, run: &str) -> Result<Option<TrackedRun>, TrackingError> {
         let mut snapshot = self.read().await?;
-        let row: Option<RunRow> = snapshot.query(one_run()).bind(run).fetch_optional().await?;
-        let Some(row) = row else {
+        let Some((id, summary)) = summary(&mut snapshot, run).await? else {
             return Ok(None);
         };
-        let id = row.id;
-        let page = vec![(id, row.summary()?)];
+        let page = vec![(id, summary)];
         let mut runs = fill(&mut snapshot, page, true).await?;
         let Some(run) = runs.pop() else {
             return Ok(None);
@@ -44,10 +42,8 @@ impl Tracking {
 
     /// A run without its tags and all that it has recorded. `None`: nothing was ever recorded.
     pub async fn summary(&self, run: &str) -> Result<Option<RunSummary>, TrackingError> {
-        let mut snapshot = self.read().await?;
-        let query = snapshot.query(one_run());
-        let row: Option<RunRow> = query.bind(run).fetch_optional().await?;
-        Ok(row.map(RunRow::summary).transpose()?)
+        let found = summary(&mut self.read().await?, run).await?;
+        Ok(found.map(|(_, summary)| summary))
     }
 
     /// Every run whose script has set a tag to a value.
@@ -292,9 +288,15 @@ impl Tracking {
     }
 }
 
-/// Selects the run that `$1` names.
-fn one_run() -> AssertSqlSafe<String> {
-    AssertSqlSafe(format!("{RUN_COLUMNS} FROM tracked_run r WHERE run = $1"))
+/// A run without its tags, and the id of its row.
+pub(crate) async fn summary(
+    transaction: &mut Transaction<'_>,
+    run: &str,
+) -> Result<Option<(i64, RunSummary)>, sqlx::Error> {
+    let sql = format!("{RUN_COLUMNS} FROM tracked_run r WHERE run = $1");
+    let query = transaction.query(AssertSqlSafe(sql)).bind(run);
+    let row: Option<RunRow> = query.fetch_optional().await?;
+    row.map(|row| Ok((row.id, row.summary()?))).transpose()
 }
 
 fn json<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, sqlx::Error> {

@@ -1,12 +1,11 @@
 //! Points of one metric in chunks: the open end grows with each append, full chunks are left alone.
 //!
-//! Chunks of a series tile it: each begins where the one before ends. Everything below the last
-//! multiple of [`CHUNK_POINTS`] lies in chunks that are never touched again. Above it lie chunks that
-//! begin at multiples of [`SMALL_POINTS`], of which only the last, the open one, is rewritten. When the
-//! series passes the next multiple of `CHUNK_POINTS`, the small ones become one full chunk.
+//! Chunks of a series tile it: each begins where the one before ends. Only the last one, the open chunk, is rewritten, until
+//! it has [`OPEN_POINTS`]. When the series passes a multiple of [`SMALL_POINTS`], the chunks since the previous multiple
+//! are merged, and the same happens at multiples of [`CHUNK_POINTS`]. Full chunks are never touched again.
 
 use crate::database::{Transaction, placeholders};
-use crate::points::{CHUNK_POINTS, Point, SMALL_POINTS, pack, pack_summed, unpack};
+use crate::points::{CHUNK_POINTS, OPEN_POINTS, Point, SMALL_POINTS, pack, pack_summed, unpack};
 use sqlx::AssertSqlSafe;
 use std::collections::HashMap;
 
@@ -15,13 +14,18 @@ use std::collections::HashMap;
 const AT_ONCE: usize = 100;
 
 /// A series as it stands in the store.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Stored {
     id: i64,
     points: u64,
     /// What the series shows as its newest.
     pub latest: Point,
+    /// The open chunk, if it has room.
+    open: Option<Packed>,
 }
+
+/// A stored chunk: its first point and its bytes.
+type Packed = (i64, Vec<u8>);
 
 /// A metric with points of the call being stored.
 pub(crate) struct OpenSeries {
@@ -35,23 +39,40 @@ pub(crate) struct OpenSeries {
 
 impl OpenSeries {
     fn before(&self) -> u64 {
-        self.stored.map_or(0, |stored| stored.points)
+        self.stored.as_ref().map_or(0, |stored| stored.points)
     }
 
     fn after(&self) -> u64 {
         self.before() + self.points.len() as u64
     }
 
-    /// What is stored from here on is read, joined with the new points, and written again.
-    fn reopened(&self) -> u64 {
-        let before = self.before();
-        if before / CHUNK_POINTS == self.after() / CHUNK_POINTS {
-            before - before % SMALL_POINTS
-        } else {
-            before - before % CHUNK_POINTS
+    /// From where on chunks are merged, if the new points complete a small or a full chunk.
+    fn merged_from(&self) -> Option<u64> {
+        let (before, after) = (self.before(), self.after());
+        let mut sizes = [CHUNK_POINTS, SMALL_POINTS].into_iter();
+        let size = sizes.find(|size| before / size != after / size)?;
+        Some(before - before % size)
+    }
+
+    /// The open chunk as a list of one or none, and where it begins.
+    fn open_chunk(&self) -> (u64, &[Packed]) {
+        match self.stored.as_ref().and_then(|stored| stored.open.as_ref()) {
+            Some(chunk) => (chunk.0 as u64, std::slice::from_ref(chunk)),
+            None => (self.before(), &[]),
         }
     }
 }
+
+type FoundRow = (
+    String,
+    i64,
+    i64,
+    i64,
+    i64,
+    i64,
+    Option<i64>,
+    Option<Vec<u8>>,
+);
 
 /// Those of a run's series that have one of these names.
 pub(crate) async fn find(
@@ -63,27 +84,31 @@ pub(crate) async fn find(
     let mut found = HashMap::with_capacity(names.len());
     for names in names.chunks(AT_ONCE) {
         let sql = format!(
-            "SELECT name, id, points, latest_step, latest_time_us, latest_bits FROM series \
-             WHERE run_id = $1 AND name IN {}",
+            "SELECT s.name, s.id, s.points, s.latest_step, s.latest_time_us, s.latest_bits, c.first_point, c.packed \
+             FROM series s LEFT JOIN chunk c ON c.series_id = s.id AND c.first_point > s.points - {OPEN_POINTS} \
+             AND c.first_point >= s.points - s.points % {SMALL_POINTS} WHERE s.run_id = $1 AND s.name IN {}",
             placeholders(2, 1, names.len())
         );
         let mut query = transaction.query(AssertSqlSafe(sql)).bind(run_id);
         for name in names {
             query = query.bind(*name);
         }
-        let rows: Vec<(String, i64, i64, i64, i64, i64)> = query.fetch_all().await?;
-        found.extend(
-            rows.into_iter()
-                .map(|(name, id, points, step, time_us, bits)| {
-                    let latest = Point {
-                        step,
-                        time_us: time_us as u64,
-                        value: f64::from_bits(bits as u64),
-                    };
-                    let points = points as u64;
-                    (name, Stored { id, points, latest })
-                }),
-        );
+        let mut rows: Vec<FoundRow> = query.fetch_all().await?;
+        // Behind a damaged chunk there may be a second short one. The last counts.
+        rows.sort_by_key(|row| row.6);
+        for (name, id, points, step, time_us, bits, first, packed) in rows {
+            let stored = Stored {
+                id,
+                points: points as u64,
+                latest: Point {
+                    step,
+                    time_us: time_us as u64,
+                    value: f64::from_bits(bits as u64),
+                },
+                open: first.zip(packed),
+            };
+            found.insert(name, stored);
+        }
     }
     Ok(found)
 }
@@ -91,7 +116,7 @@ pub(crate) async fn find(
 /// The last points of a series, at least `count` where it has as many. Of damaged ones there are none.
 pub(crate) async fn last_points(
     transaction: &mut Transaction<'_>,
-    stored: Stored,
+    stored: &Stored,
     count: u64,
 ) -> Result<Vec<Point>, sqlx::Error> {
     let from = stored.points.saturating_sub(count) / CHUNK_POINTS * CHUNK_POINTS;
@@ -117,12 +142,15 @@ pub(crate) async fn append(
     all.retain(|series| !series.points.is_empty());
     for some in all.chunks(AT_ONCE) {
         let ids = store_newest(transaction, run_id, some).await?;
-        let some: Vec<(i64, &OpenSeries)> = some.iter().map(|one| (ids[&one.name], one)).collect();
-        let mut open = open_chunks(transaction, &some).await?;
+        let some: Vec<(i64, &OpenSeries)> = ids.into_iter().zip(some).collect();
+        let merged = merged_chunks(transaction, &some).await?;
         let mut new = Vec::with_capacity(some.len());
         for (id, series) in some {
-            let chunks = open.remove(&id).unwrap_or_default();
-            let first = add(transaction.is_shared(), id, series, &chunks, &mut new);
+            let (from, chunks) = match series.merged_from() {
+                Some(from) => (from, merged.get(&id).map_or(&[][..], Vec::as_slice)),
+                None => series.open_chunk(),
+            };
+            let first = add(transaction.is_shared(), id, series, from, chunks, &mut new);
             // The first is overwritten, and the others are within it from now on.
             if chunks.len() > 1 {
                 let delete = "DELETE FROM chunk WHERE series_id = $1 AND first_point > $2";
@@ -135,16 +163,24 @@ pub(crate) async fn append(
     Ok(())
 }
 
-/// Stores how many points each series has, and the newest of them. Each has new ones. Answers with their ids.
+/// Stores how many points each series has, and the newest of them. Each has new ones. Answers with their ids, in order.
 async fn store_newest(
     transaction: &mut Transaction<'_>,
     run_id: i64,
     all: &[OpenSeries],
-) -> Result<HashMap<String, i64>, sqlx::Error> {
+) -> Result<Vec<i64>, sqlx::Error> {
+    let known = all.iter().map(|series| Some(series.stored.as_ref()?.id));
+    let known: Option<Vec<i64>> = known.collect();
+    // Each returned row costs as much as storing it.
+    let returning = if known.is_some() {
+        ""
+    } else {
+        "RETURNING name, id"
+    };
     let sql = format!(
         "INSERT INTO series (run_id, name, points, latest_step, latest_time_us, latest_bits) VALUES {} \
          ON CONFLICT (run_id, name) DO UPDATE SET points = excluded.points, latest_step = excluded.latest_step, \
-         latest_time_us = excluded.latest_time_us, latest_bits = excluded.latest_bits RETURNING name, id",
+         latest_time_us = excluded.latest_time_us, latest_bits = excluded.latest_bits {returning}",
         placeholders(1, all.len(), 6)
     );
     let mut statement = transaction.query(AssertSqlSafe(sql));
@@ -160,24 +196,25 @@ async fn store_newest(
             .bind(latest.time_us as i64)
             .bind(latest.value.to_bits() as i64);
     }
-    Ok(statement.fetch_all().await?.into_iter().collect())
+    let ids: HashMap<String, i64> = statement.fetch_all().await?.into_iter().collect();
+    Ok(known.unwrap_or_else(|| all.iter().map(|series| ids[&series.name]).collect()))
 }
 
-/// Chunks by their series, each with its first point, in order.
-type Chunks = HashMap<i64, Vec<(i64, Vec<u8>)>>;
+/// Chunks by their series, in order.
+type Chunks = HashMap<i64, Vec<Packed>>;
 
-/// Reads the chunks that are written again.
-async fn open_chunks(
+/// Reads the chunks that are merged.
+async fn merged_chunks(
     transaction: &mut Transaction<'_>,
     all: &[(i64, &OpenSeries)],
 ) -> Result<Chunks, sqlx::Error> {
     let mut chunks = Chunks::new();
-    let all = all
-        .iter()
-        .map(|(id, series)| (id, series, series.reopened()));
     let open: Vec<(i64, u64)> = all
-        .filter(|(_, series, reopened)| *reopened < series.before())
-        .map(|(id, _, reopened)| (*id, reopened))
+        .iter()
+        .filter_map(|(id, series)| {
+            let from = series.merged_from()?;
+            (from < series.before()).then_some((*id, from))
+        })
         .collect();
     if open.is_empty() {
         return Ok(chunks);
@@ -189,8 +226,8 @@ async fn open_chunks(
         placeholders(1, open.len(), 2)
     );
     let mut query = transaction.query(AssertSqlSafe(sql));
-    for (id, reopened) in open {
-        query = query.bind(id).bind(reopened as i64);
+    for (id, from) in open {
+        query = query.bind(id).bind(from as i64);
     }
     for (id, first, packed) in query.fetch_all::<(i64, i64, Vec<u8>)>().await? {
         chunks.entry(id).or_default().push((first, packed));
@@ -208,15 +245,17 @@ struct Chunk {
     packed: Vec<u8>,
 }
 
-/// Joins new points with those of the open chunks, and cuts them into chunks. Answers with the first point of these.
+/// Joins new points with those of the chunks from `reopened` on, and cuts them into chunks. Answers with the first point of
+/// these.
 fn add(
     is_shared: bool,
     series_id: i64,
     series: &OpenSeries,
-    open: &[(i64, Vec<u8>)],
+    reopened: u64,
+    open: &[Packed],
     new: &mut Vec<Chunk>,
 ) -> u64 {
-    let (before, after, reopened) = (series.before(), series.after(), series.reopened());
+    let (before, after) = (series.before(), series.after());
     let mut points = Vec::with_capacity((after - reopened) as usize);
     let mut first = join(open, reopened, before, &mut points);
     if first > reopened {
@@ -274,7 +313,7 @@ async fn store_chunks(
 
 /// Reads chunks that lie between two points of a series, and answers from where on it could: a damaged one stays as
 /// it is, with all before it, so that what is recorded from now on is not refused for what the disk did to it.
-fn join(chunks: &[(i64, Vec<u8>)], from: u64, to: u64, points: &mut Vec<Point>) -> u64 {
+fn join(chunks: &[Packed], from: u64, to: u64, points: &mut Vec<Point>) -> u64 {
     let mut first = from;
     let ends = chunks.iter().skip(1).map(|(begin, _)| *begin as u64);
     for ((_, packed), end) in chunks.iter().zip(ends.chain([to])) {
@@ -296,7 +335,7 @@ fn chunk_length(first: u64, left: u64) -> u64 {
     if left >= room {
         return room;
     }
-    // Behind damaged points one may begin anywhere.
+    // Between two multiples a chunk may begin anywhere.
     if !first.is_multiple_of(SMALL_POINTS) {
         return left.min(SMALL_POINTS - first % SMALL_POINTS);
     }

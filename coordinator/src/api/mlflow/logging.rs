@@ -4,7 +4,7 @@ use super::ask::{Ask, Pair, Real, Whole};
 use super::entities::{LONGEST_PARAM, LONGEST_TAG, answer, check_key, cut};
 use super::error::Failure;
 use super::logged_models;
-use super::runs::{ById, find_own};
+use super::runs::{ById, find_own, log_in_own};
 use crate::api::auth::Call;
 use axum::Json;
 use coordinator_tracking::{Batch, Point};
@@ -86,7 +86,7 @@ async fn log(
     for key in keys {
         check_key(key)?;
     }
-    let run = find_own(call, run.id()?).await?;
+    let run = run.id()?;
     let cut = |pairs: Vec<Pair>, longest| {
         let pairs = pairs.into_iter();
         pairs
@@ -101,8 +101,8 @@ async fn log(
         params: cut(params, LONGEST_PARAM),
         tags: cut(tags, LONGEST_TAG),
     };
-    call.app.tracking.log_batch(&run.run, batch).await?;
-    logged_models::measure(call, &run.run, metrics).await?;
+    log_in_own(call, run, batch).await?;
+    logged_models::measure(call, run, metrics).await?;
     Ok(answer(json!({})))
 }
 

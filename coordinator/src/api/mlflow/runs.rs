@@ -18,7 +18,7 @@ use coordinator_core::model::Role;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking::search::{RUNS_OF_MLFLOW, RunSearch, plain_param};
 use coordinator_tracking::{
-    Author, NewRun, RunChange, RunSummary, TrackedRun, TrackingError, is_tracked_run,
+    Author, Batch, NewRun, RunChange, RunSummary, TrackedRun, TrackingError, is_tracked_run,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -61,23 +61,49 @@ impl ById {
 
 /// A run that the caller may see.
 pub async fn find(call: &Call, run: &str) -> Result<RunSummary, Failure> {
-    let Call { app, identity } = call;
-    let found = match is_tracked_run(run) {
-        true => app.tracking.summary(run).await?,
-        false => None,
-    };
-    let see = |found: &RunSummary| app.driver.read(|state| sees(state, identity, found));
-    found
-        .filter(see)
-        .ok_or_else(|| Failure::unknown("run", run))
+    let found = call.app.tracking.summary(tracked(run)?).await?;
+    let found = found.filter(|found| is_seen(call, found));
+    found.ok_or_else(|| Failure::unknown("run", run))
 }
 
-/// A run that the caller may change: their own, or one of a tenant that they administer.
+/// A run that the caller may change.
 pub async fn find_own(call: &Call, run: &str) -> Result<RunSummary, Failure> {
-    let Call { app, identity } = call;
-    identity.require(Role::Member)?;
+    call.identity.require(Role::Member)?;
     let found = find(call, run).await?;
-    app.driver.read(|state| {
+    require_own(call, &found)?;
+    Ok(found)
+}
+
+/// Stores a batch in a run that the caller may change.
+pub async fn log_in_own(call: &Call, run: &str, batch: Batch) -> Result<(), Failure> {
+    call.identity.require(Role::Member)?;
+    let (caller, name) = (call.clone(), tracked(run)?.to_owned());
+    let permit = move |found: Option<&RunSummary>| {
+        let found = found.filter(|found| is_seen(&caller, found));
+        require_own(
+            &caller,
+            found.ok_or_else(|| Failure::unknown("run", &name))?,
+        )
+    };
+    call.app.tracking.log_batch_if(run, batch, permit).await
+}
+
+/// Refuses what cannot be the id of a run.
+fn tracked(run: &str) -> Result<&str, Failure> {
+    match is_tracked_run(run) {
+        true => Ok(run),
+        false => Err(Failure::unknown("run", run)),
+    }
+}
+
+fn is_seen(Call { app, identity }: &Call, run: &RunSummary) -> bool {
+    app.driver.read(|state| sees(state, identity, run))
+}
+
+/// Refuses a run that is neither the caller's own nor of a tenant that they administer.
+fn require_own(Call { app, identity }: &Call, found: &RunSummary) -> Result<(), Failure> {
+    let run = &found.run;
+    Ok(app.driver.read(|state| {
         let known = platform_run(run).and_then(|id| state.runs().get(&id));
         if let Some(known) = known {
             return identity.require_own(state, &known.into());
@@ -93,8 +119,7 @@ pub async fn find_own(call: &Call, run: &str) -> Result<RunSummary, Failure> {
             crate::api::ApiError::forbidden(format!("{run} is {}'s", found.user))
                 .allowed("its owner, or role tenant-admin and above"),
         )
-    })?;
-    Ok(found)
+    })?)
 }
 
 /// Where the files of a run are.

@@ -3,7 +3,10 @@
 use crate::place::{Place, on_each_database};
 use crate::{append, points_line};
 
-on_each_database!(a_point_at_a_time_does_not_leave_a_row_a_point,);
+on_each_database!(
+    a_point_at_a_time_does_not_leave_a_row_a_point,
+    short_chunks_are_merged_when_they_fill_a_small_one,
+);
 
 /// Peak resident memory of this process, from the kernel.
 fn peak_kib() -> u64 {
@@ -82,4 +85,31 @@ async fn a_point_at_a_time_does_not_leave_a_row_a_point(place: Place) {
     tracking.close().await;
     let rows = place.number("SELECT COUNT(*) FROM chunk").await;
     assert!(rows <= 3, "{rows} rows for 5,100 points");
+}
+
+async fn short_chunks_are_merged_when_they_fill_a_small_one(place: Place) {
+    let tracking = place.open().await;
+    // Earlier releases leave an open chunk of any length, such as the first one here.
+    let calls = [
+        (100, 1),
+        (1, 2),
+        (30, 2),
+        (1, 2),
+        (1, 3),
+        (122, 3),
+        (1, 1),
+        (1, 2),
+        (260, 3),
+        (1, 3),
+    ];
+    let mut points = 0;
+    for (sequence, (count, rows)) in (1..).zip(calls) {
+        let line = points_line(sequence, "a", points, count);
+        append(&tracking, "w-1", &line).await.unwrap();
+        points += count;
+        let stored = place.number("SELECT COUNT(*) FROM chunk").await;
+        assert_eq!(stored, rows, "chunks of {points} points");
+        let steps: Vec<i64> = (0..points as i64).collect();
+        assert_eq!(crate::steps(&tracking, "a").await, steps);
+    }
 }
