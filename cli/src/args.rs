@@ -6,17 +6,21 @@ use crate::commands::approvals::Approvals;
 use crate::commands::artifacts::Artifacts;
 use crate::commands::audit::Audit;
 use crate::commands::budgets::Budgets;
+use crate::commands::calendar::Calendar;
 use crate::commands::cluster::Cluster;
 use crate::commands::cost::Cost;
 use crate::commands::decisions::Decisions;
 use crate::commands::deployments::{Deployments, deploy::Deploy};
 use crate::commands::enter::{Exec, PortForward};
+use crate::commands::friction::Friction;
+use crate::commands::help::Help;
 use crate::commands::import::Import;
 use crate::commands::invitation::Invite;
 use crate::commands::models::Models;
 use crate::commands::new::New;
 use crate::commands::nodes::Nodes;
 use crate::commands::open::Open;
+use crate::commands::people::People;
 use crate::commands::pipelines::Pipelines;
 use crate::commands::policy::Policy;
 use crate::commands::pools::Pools;
@@ -44,6 +48,7 @@ Start here:
   platform ps                               what runs and what waits
   platform deploy NAME --production         serve a model that a run has registered
   platform cost --by team                   what it cost
+  platform help \"how do I ...\"              search the docs
 
 `platform COMMAND --help` has examples. Every command takes --json.";
 
@@ -121,8 +126,18 @@ pub enum Command {
     Cost(Cost),
     /// How much of the GPUs' time is runs of the platform, and who uses them beside it
     Adoption(Adoption),
+    /// The people who use the platform
+    #[command(subcommand)]
+    People(People),
     /// Send what was tracked while no server was there
     Sync(Sync),
+    /// Search the docs, or ask the platform team
+    Help(Help),
+    /// Office hours, tips, workshops and other events of the platform team
+    #[command(subcommand)]
+    Calendar(Calendar),
+    /// What gets in people's way, by cause, and what they did next
+    Friction(Friction),
 
     /// Start everything on this machine: coordinator, agent and store in one process
     Up(Up),

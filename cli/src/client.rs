@@ -21,7 +21,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::fs::File;
 use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -40,6 +40,13 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 /// An answer's body is read whole up to here; only streams are larger.
 const LARGEST_ANSWER_BYTES: usize = 256 << 20;
+
+static REACHED: Mutex<Option<Endpoint>> = Mutex::new(None);
+
+/// The platform that this process last got an answer from, with a token that it did not refuse.
+pub fn reached() -> Option<Endpoint> {
+    REACHED.lock().ok()?.clone()
+}
 
 /// Speaks to one platform.
 #[derive(Clone)]
@@ -365,6 +372,14 @@ impl Client {
             let unknown = changes && !error.is_connect();
             self.silent(&why_silent(&error), unknown)
         })?;
+        // Other paths are those of served models, at a gateway.
+        if path.starts_with("/v1/")
+            && answer.status() != StatusCode::UNAUTHORIZED
+            && !answer.status().is_server_error()
+            && let Ok(mut reached) = REACHED.lock()
+        {
+            *reached = Some(self.endpoint.clone());
+        }
         if answer.status().is_success() {
             Ok(answer)
         } else {

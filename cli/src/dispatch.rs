@@ -1,6 +1,6 @@
 //! Which function does which command, and the runtime that it needs.
 
-use crate::args::Command;
+use crate::args::{Cli, Command};
 use crate::commands::deployments::{self, deploy};
 use crate::commands::runs::{self, cancel, logs};
 use crate::commands::serve::args::{Agent, AgentVerb, Service};
@@ -12,10 +12,12 @@ use crate::commands::{
     decisions, enter, import, invitation, models, new, nodes, open, pipelines, policy, pools,
     predict, quotas, run, schedule, secrets, settings, simulate, start, sync, templates, tenants,
 };
+use crate::commands::{calendar, friction, help, people};
 use crate::completion;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::Printer;
+use clap::CommandFactory as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -47,7 +49,11 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Artifacts(verb) => ask(artifacts::run(&client()?, printer, verb)),
         Command::Cost(args) => ask(cost::report(&client()?, printer, args)),
         Command::Adoption(args) => ask(adoption::report(&client()?, printer, args)),
+        Command::People(verb) => ask(people::run(&client()?, printer, verb)),
         Command::Sync(args) => ask(sync::run(global, printer, args)),
+        Command::Help(args) => ask(help::run(global, printer, args, Cli::command())),
+        Command::Calendar(verb) => ask(calendar::run(&client()?, printer, verb)),
+        Command::Friction(args) => ask(friction::run(&client()?, printer, args)),
 
         Command::Up(args) => serve(up::run(printer, args)),
         Command::Service(Service::Coordinator(args)) => {

@@ -5,7 +5,7 @@ use clap::CommandFactory;
 use std::path::{Path, PathBuf};
 
 /// Rust sources below a folder, without what was built.
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
+pub fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     let entries = std::fs::read_dir(folder).expect("a folder of the house");
     for path in entries.map(|entry| entry.expect("an entry").path()) {
         if path.is_dir() && !path.ends_with("target") {

@@ -10,6 +10,7 @@ mod declared;
 mod detect;
 mod dispatch;
 mod failure;
+mod friction;
 mod global;
 #[cfg(test)]
 mod hints;
@@ -22,7 +23,8 @@ mod snapshots;
 mod templates;
 mod terminal;
 
-use clap::Parser;
+use args::{Cli, Command};
+use clap::{CommandFactory, Parser};
 use output::{Colour, Printer};
 use std::process::ExitCode;
 
@@ -34,14 +36,30 @@ fn main() -> ExitCode {
             return ExitCode::from(failure.exit);
         }
     };
-    let cli = args::Cli::parse_from(arguments);
+    let note = |cause| friction::note(friction::command_name(&Cli::command(), &arguments), cause);
+    let cli = Cli::try_parse_from(&arguments).unwrap_or_else(|error| {
+        if let Some(cause) = friction::cause_of_usage(error.kind()) {
+            note(cause);
+        }
+        error.exit()
+    });
     let global = &cli.global;
     let printer = Printer::new(global.json, global.quiet, global.color);
-    match dispatch::dispatch(&printer, cli.global.clone(), cli.command) {
-        Ok(code) => ExitCode::from(code),
-        Err(failure) => {
+    // The end of a service is no friction of a user.
+    let counts = !matches!(
+        cli.command,
+        Command::Up(_) | Command::Service(_) | Command::Launcher(_) | Command::CheckSettings(_)
+    );
+    let code =
+        dispatch::dispatch(&printer, cli.global.clone(), cli.command).unwrap_or_else(|failure| {
             printer.failure(&failure);
-            ExitCode::from(failure.exit)
-        }
+            if counts {
+                note(friction::cause_of(&failure));
+            }
+            failure.exit
+        });
+    if counts {
+        friction::send();
     }
+    ExitCode::from(code)
 }

@@ -64,6 +64,8 @@ fn platform(home: &std::path::Path, url: &str, arguments: &[&str]) -> Output {
         .env("PLATFORM_HOME", home)
         .env("PLATFORM_URL", url)
         .env("PLATFORM_TOKEN", "secret")
+        // The scripted server has no answer for it.
+        .env("PLATFORM_FRICTION", "off")
         .current_dir(home)
         .output()
         .unwrap()

@@ -4,6 +4,7 @@ import { Component, html, render, useCallback, useEffect, useRef, useState } fro
 import { ApiError, get, send, whenSignedOut } from "./lib/api.js";
 import { useRoute } from "./lib/route.js";
 import { Empty, Page, Problem } from "./parts/basics.js";
+import { Notice } from "./parts/notice.js";
 import { Frame, Login } from "./parts/shell.js";
 
 /** @import { Whoami } from "./lib/types.js" */
@@ -102,7 +103,7 @@ function App() {
   }, []);
   if (whoami === undefined) return null;
   if (whoami === null) return html`<${Login} key=${error?.message} enter=${enter} error=${error} />`;
-  return html`<${Frame} whoami=${whoami} leave=${() => setWhoami(null)}><${Current} whoami=${whoami} /><//>`;
+  return html`<${Frame} whoami=${whoami} leave=${() => setWhoami(null)}><${Notice} /><${Current} whoami=${whoami} /><//>`;
 }
 
 render(html`<${App} />`, /** @type {Element} */ (document.getElementById("app")));

@@ -7,6 +7,7 @@
 mod api;
 pub mod backup;
 mod blobs;
+mod calendar;
 mod convert_agent;
 mod cron;
 pub mod driver;
@@ -20,6 +21,7 @@ mod seal;
 mod secrets;
 mod sessions;
 pub mod storage;
+mod support;
 mod traffic;
 mod visits;
 

@@ -24,6 +24,7 @@ mod runs;
 mod schedules;
 mod sessions;
 mod settings;
+mod support;
 mod tracking;
 
 pub use adoption::*;
@@ -43,12 +44,14 @@ pub use runs::*;
 pub use schedules::*;
 pub use sessions::*;
 pub use settings::*;
+pub use support::*;
 pub use tracking::*;
 
 pub use platform_spec::{
     AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed, Overlap, RunPolicy,
     ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
+pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -8,6 +8,7 @@
 pub const FEATURE_LEVEL: u32 = 13;
 
 mod audit;
+mod events;
 pub mod journal;
 mod launch;
 mod runs;
@@ -17,6 +18,7 @@ mod steps;
 mod warning;
 
 pub use audit::AuditEntry;
+pub use events::{CalendarEntry, CalendarKind, Repeat};
 pub use launch::{LaunchOptions, check_function_name};
 pub use runs::RunPolicy;
 pub use schedules::{CronTrigger, DataTrigger, Missed, Overlap, Triggers};

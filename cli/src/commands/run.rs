@@ -31,7 +31,12 @@ pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
     }
     // What is wrong with the folder is said before a server is looked for.
     let prepared = prepare::prepare(args, is_separated())?;
-    submit(&global.client()?, printer, prepared).await
+    let (client, dry_run) = (&global.client()?, prepared.args.dry_run);
+    let code = submit(client, printer, prepared).await?;
+    if !dry_run && code != exit::DETACHED {
+        super::calendar::announce(client, printer).await;
+    }
+    Ok(code)
 }
 
 /// Whether the command line has a `--`. The parser leaves no trace of it.

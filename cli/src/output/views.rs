@@ -15,6 +15,7 @@ mod pipelines;
 mod platform;
 mod pool;
 mod schedules;
+mod support;
 mod tenants;
 mod unsent;
 
@@ -31,6 +32,7 @@ pub use pipelines::*;
 pub use platform::*;
 pub use pool::pools_asked;
 pub use schedules::*;
+pub use support::*;
 pub use tenants::*;
 pub use unsent::unsent;
 

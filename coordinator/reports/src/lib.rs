@@ -1,1 +1,3 @@
 //! Figures of adoption and friction, computed from events without I/O.
+
+pub mod friction;

@@ -2,11 +2,12 @@
 
 use crate::driver::ProposeError;
 use crate::secrets::NoRandomness;
-use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use coordinator_core::model::InvalidName;
 use coordinator_core::policy::{Refusal, RefusalKind};
+use coordinator_reports::friction::FrictionCause;
 use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
 
@@ -72,7 +73,9 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        (self.status, Json(self.body)).into_response()
+        // For the middleware that counts refusals.
+        let cause = FrictionCause::of_error(&self.body.code, &self.body.message);
+        (self.status, Extension(cause), Json(self.body)).into_response()
     }
 }
 

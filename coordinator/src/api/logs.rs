@@ -8,6 +8,7 @@ use super::runs::{run_id, visible};
 use super::{App, enter};
 use axum::extract::{Path, Query};
 use axum::http::header;
+use axum::response::IntoResponse as _;
 use coordinator_core::model::{MemberKey, MemberPhase, NodeName, RunId};
 use futures::TryStreamExt;
 use schemars::JsonSchema;
@@ -16,7 +17,7 @@ use serde::Deserialize;
 const CHUNKS_IN_FLIGHT: usize = 16;
 
 /// Which log, and which part of it.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LogQuery {
     /// Number of bytes to skip.
@@ -81,6 +82,21 @@ pub async fn logs(
         reading.await
     });
     Ok(Octets::new(([(header::CACHE_CONTROL, "no-store")], body)))
+}
+
+/// The last bytes of a run's log as it is now, read with the caller's rights.
+pub async fn end(call: Call, id: RunId, most_bytes: usize) -> Result<Vec<u8>, ApiError> {
+    let log = logs(call, Path(id.to_string()), Query(LogQuery::default())).await?;
+    let (mut chunks, mut end) = (
+        log.into_response().into_body().into_data_stream(),
+        Vec::new(),
+    );
+    let broken = |error: axum::Error| ApiError::unavailable(error.to_string());
+    while let Some(chunk) = chunks.try_next().await.map_err(broken)? {
+        end.extend_from_slice(&chunk);
+        end.drain(..end.len().saturating_sub(most_bytes));
+    }
+    Ok(end)
 }
 
 /// Records in the audit log who reads the output of a live member. With `waits`, waits until it runs. Returns whether

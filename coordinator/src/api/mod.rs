@@ -26,6 +26,7 @@ mod decisions;
 mod deployments;
 mod enter;
 mod error;
+mod friction;
 mod history;
 mod idempotency;
 mod invitations;
@@ -50,6 +51,7 @@ mod secrets;
 mod sessions;
 mod settings;
 mod slow_bodies;
+mod support;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -187,6 +189,10 @@ pub fn router(app: App) -> Router {
         .merge(of_visits().into_router())
         .fallback(unknown_route)
         .layer(middleware::map_response(error::in_one_shape))
+        .layer(middleware::from_fn_with_state(
+            app.clone(),
+            friction::count_refusals,
+        ))
         .layer(middleware::from_fn_with_state(
             app.clone(),
             auth::authenticate,

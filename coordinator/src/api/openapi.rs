@@ -219,6 +219,9 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "schedule" => "Name of the schedule.",
         "action" => return ("What to do.", super::schedules::ACTIONS.to_vec()),
         "node" => "Name of the node.",
+        "request" => "Number of the request for help.",
+        "event" => "Number of the event in the calendar.",
+        "user" => "Name of the user.",
         "tenant" => "Name of the tenant.",
         "exception" => {
             let all = Exception::ALL.map(Exception::as_str);

@@ -1,8 +1,10 @@
 //! Every operation of the API. Users read the comments here in the API's description and in docs/reference/http.md:
 //! the first line is the summary.
 
+use super::friction;
 use super::routing::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User};
 use super::routing::{Describe, Operation, Routes, routes};
+use super::support::{buddies, calendar, help};
 use super::{
     adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, health,
     history, invitations, logs, nodes, openapi, passing_on, pipelines, prometheus, runs, schedules,
@@ -192,6 +194,46 @@ pub fn with_token() -> Routes {
         /// Read the audit log
         /// Platform administrators see all entries, others their own.
         read_audit_log = GET "/v1/audit", Anyone(Viewer) => audit::page;
+
+        "Support":
+        /// Ask the platform team for help
+        /// The request keeps a copy of the run's explanation and of the end of its log. The caller must be allowed to see
+        /// the run.
+        ask_for_help = POST "/v1/help", Anyone(Viewer) => help::ask;
+        /// List open requests for help
+        /// Platform administrators see all requests, others their own.
+        list_help_requests = GET "/v1/help", Anyone(Viewer) => help::list;
+        /// Show a request for help
+        show_help_request = GET "/v1/help/{request}", User => help::show;
+        /// Close a request for help
+        close_help_request = POST "/v1/help/{request}/close", User => help::close;
+        /// List buddies and volunteers
+        /// Platform administrators see all, others only what concerns themselves.
+        list_buddies = GET "/v1/buddies", Anyone(Viewer) => buddies::list;
+        /// Give a user a buddy
+        set_buddy = PUT "/v1/buddies/{user}", Anyone(PlatformAdmin) => buddies::set;
+        /// Make a user a volunteer, who is given newcomers as their buddy
+        add_volunteer = PUT "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::volunteer;
+        /// Make a user stop being a volunteer and a buddy
+        remove_volunteer = DELETE "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::withdraw;
+        /// List the events of the platform team's calendar
+        list_calendar = GET "/v1/calendar", Anyone(Viewer) => calendar::list;
+        /// Add an event to the calendar
+        /// Its `start` may also be `now`.
+        add_calendar_event = POST "/v1/calendar", Anyone(PlatformAdmin) => calendar::add;
+        /// Remove an event from the calendar
+        /// The response lists the events that are left.
+        remove_calendar_event = DELETE "/v1/calendar/{event}", Anyone(PlatformAdmin) => calendar::remove;
+        /// Get the event to announce to the caller
+        /// For a week after a response with an event, the responses for that place have none.
+        take_calendar_notice = POST "/v1/calendar/notice", Anyone(Viewer) => calendar::notice;
+        /// Report what got in people's way, by cause
+        report_friction = GET "/v1/friction", Anyone(PlatformAdmin) => friction::report;
+        /// Count events of friction of the caller
+        /// The command line sends them. While counting is off they are dropped.
+        add_friction = POST "/v1/friction", Anyone(Viewer) => friction::add;
+        /// Switch the counting of friction on or off
+        switch_friction = PUT "/v1/friction/counting", Anyone(PlatformAdmin) => friction::switch;
 
         "Scheduler":
         /// List the newest decisions of the scheduler

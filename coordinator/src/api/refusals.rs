@@ -20,7 +20,7 @@ pub struct Refusals(Mutex<BTreeMap<(String, String), u64>>);
 
 impl Refusals {
     /// Whether this one is news.
-    fn is_news(&self, actor: &str, message: &str, now_us: u64) -> bool {
+    pub(super) fn is_news(&self, actor: &str, message: &str, now_us: u64) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.retain(|_, at_us| at_us.saturating_add(QUIET_US) > now_us);
         let key = (actor.to_owned(), message.to_owned());

@@ -19,6 +19,7 @@ mod rollouts;
 mod rules;
 mod schedules;
 mod served;
+mod support;
 
 use crate::driver::DriverHandle;
 use crate::sessions::Hub;
@@ -107,6 +108,12 @@ fn start(
         exporter::run(driver.clone(), tracking.clone()),
     ));
     loops.spawn(until(shutdown.clone(), clock::run(driver.clone())));
+    loops.spawn(until(shutdown.clone(), support::buddies(driver.clone())));
+    loops.spawn(until(
+        shutdown.clone(),
+        support::count(driver.clone(), tracking.clone()),
+    ));
+    loops.spawn(until(shutdown.clone(), support::expire(tracking.clone())));
     loops.spawn(until(shutdown.clone(), decisions::run(driver.clone())));
     loops.spawn(until(
         shutdown.clone(),

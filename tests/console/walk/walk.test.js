@@ -99,6 +99,20 @@ test("a wrong token is refused with a reason, the right one leads to the runs", 
   await page.waitForSelector("table.runs tbody tr");
 });
 
+test("the next event of the calendar is shown once, as text", async () => {
+  const title = "<b>Ask us anything</b>";
+  const entry = { kind: "office-hours", title, place: "https://meet.example/ml", start: "2026-01-13T14:00", duration_ms: 3_600_000, repeat: "weekly" };
+  const { id } = await call("POST", "calendar", entry);
+  await page.reload();
+  assert.ok((await page.textContent(".calendar-notice")).includes(title));
+  await page.waitForSelector("table.runs tbody tr");
+  await page.screenshot({ path: join(pictures, "notice.png") });
+  const [again] = await Promise.all([page.waitForResponse("**/calendar/notice"), page.reload()]);
+  assert.deepEqual(await again.json(), {});
+  await page.waitForSelector("table.runs tbody tr");
+  await call("DELETE", `calendar/${id}`);
+});
+
 test("the curve of a run is drawn", async () => {
   await page.fill("input[type=search]", "walk-sweep");
   await page.press("input[type=search]", "Enter");

@@ -78,3 +78,4 @@ pub use platform_spec::{
     ANY_FRAMEWORK, AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed,
     Overlap, RunPolicy, ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
+pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};

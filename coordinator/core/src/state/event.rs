@@ -53,6 +53,11 @@ pub enum Event {
         /// The pipeline's run.
         pipeline: RunId,
     },
+    /// Buddies, the calendar or a request for help have changed.
+    SupportChanged {
+        /// Number of the calendar entry or request; 0 for other changes.
+        number: u64,
+    },
     /// A schedule was changed or triggered.
     ScheduleChanged,
     /// A channel of notifications, its queue or their settings changed.

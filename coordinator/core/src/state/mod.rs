@@ -127,6 +127,8 @@ pub struct State {
     arrays: BTreeMap<ArrayId, Array>,
     #[serde(default, skip_serializing_if = "Pipelines::is_empty")]
     pipelines: Pipelines,
+    #[serde(default, skip_serializing_if = "commands::Support::is_empty")]
+    support: commands::Support,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     schedules: schedules::Schedules,
     #[serde(default, skip_serializing_if = "Notifications::is_empty")]
@@ -191,6 +193,7 @@ impl Default for State {
             recent: BTreeMap::new(),
             arrays: BTreeMap::new(),
             pipelines: Pipelines::default(),
+            support: commands::Support::default(),
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
@@ -395,6 +398,7 @@ impl State {
             recent: self.recent.clone(),
             arrays: self.arrays.clone(),
             pipelines: Pipelines::default(),
+            support: commands::Support::default(),
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),

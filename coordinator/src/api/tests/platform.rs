@@ -222,6 +222,8 @@ impl Platform {
         let reason = json!({"reason": format!("a {PRIVATE} simulator writes there")});
         let path = "/v1/tenants/nlp/exceptions/writable-root";
         self.json("PUT", path, &admin, &reason).await;
+        let question = json!({"question": PRIVATE});
+        self.json("POST", "/v1/help", secret, &question).await;
         let spare = json!({"user": "ada", "tenant": "nlp", "role": "viewer"});
         let spare = self.json("POST", "/v1/tokens", &admin, &spare).await;
         BTreeMap::from([
@@ -236,6 +238,9 @@ impl Platform {
             ("budget", PRIVATE.to_owned()),
             ("schedule", PRIVATE.to_owned()),
             ("action", "pause".to_owned()),
+            ("request", "1".to_owned()),
+            ("event", "1".to_owned()),
+            ("user", "ada".to_owned()),
             ("pool", "default".to_owned()),
             ("name", "churn".to_owned()),
             ("model", "churn".to_owned()),

@@ -19,6 +19,7 @@ mod runs;
 mod schedules;
 mod settings;
 mod starts;
+mod support;
 mod tenants;
 
 pub use arrays::*;
@@ -36,6 +37,7 @@ pub use runs::*;
 pub use schedules::*;
 pub use settings::*;
 pub use starts::*;
+pub use support::*;
 pub use tenants::*;
 
 use super::{Event, Outcome, State};
@@ -99,6 +101,7 @@ macro_rules! commands {
             #[allow(unreachable_patterns, reason = "the first arms tell more than the list does")]
             pub fn action(&self) -> &'static str {
                 match self {
+                    Self::ChangeSupport(command) => command.action(),
                     Self::SetException(SetException { reason: None, .. }) => "tenant.disallow",
                     Self::ChangeSchedule(command) => command.action(),
                     $(Self::$name(_) => $action,)*
@@ -154,6 +157,7 @@ commands! {
     SetPolicy(SetPolicy) = "policy.set",
     SetBudget(SetBudget) = "budget.set",
     RemoveBudget(RemoveBudget) = "budget.remove",
+    ChangeSupport(ChangeSupport) = "support.change",
     CreateTenant(CreateTenant) = "tenant.create",
     SetTenant(SetTenant) = "tenant.set",
     SetException(SetException) = "tenant.allow",

@@ -1,0 +1,79 @@
+//! `platform friction`.
+
+use super::Outcome;
+use crate::client::{Client, with_query};
+use crate::failure::exit;
+use crate::output::{Printer, amounts, views};
+use crate::parse;
+use clap::{Args, Subcommand};
+use coordinator_reports::friction::FrictionReport;
+use http::Method;
+use platform_proto::http::{FrictionCounting, FromBooks};
+
+const EXAMPLES: &str = "\
+Examples:
+  platform friction                       this month
+  platform friction --since 7d --names    the last 7 days, and whom to talk to";
+
+/// `platform friction`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub struct Friction {
+    #[command(subcommand)]
+    switch: Option<Switch>,
+    /// From when: 7d, 12h, 2026-11-01 [default: the start of the month]
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    since: Option<String>,
+    /// Until when [default: now]
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text, requires = "since")]
+    until: Option<String>,
+    /// Name the people
+    #[arg(long)]
+    names: bool,
+}
+
+#[derive(Debug, PartialEq, Subcommand)]
+enum Switch {
+    /// Stop counting friction on the whole platform
+    Off,
+    /// Count friction again
+    On,
+}
+
+/// Prints the report, or switches counting.
+pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome {
+    if let Some(switch) = args.switch {
+        let asked = FrictionCounting {
+            on: switch == Switch::On,
+        };
+        let counting: FrictionCounting = client
+            .change(Method::PUT, "/v1/friction/counting", &asked)
+            .await?;
+        printer.result(&counting, |_| match counting.on {
+            true => "friction is counted".to_owned(),
+            false => "friction is not counted; stored events stay until they expire".to_owned(),
+        })?;
+        return Ok(exit::DONE);
+    }
+    let moment = |text: &Option<String>| {
+        let at_us = text
+            .as_deref()
+            .map(|text| parse::moment_us(text, amounts::now_us()));
+        at_us
+            .map(|at_us| at_us.map(|at_us| at_us.to_string()))
+            .transpose()
+    };
+    let query = [
+        ("since_us", moment(&args.since)?),
+        ("until_us", moment(&args.until)?),
+    ];
+    let report: FromBooks<FrictionReport> = client.get(&with_query("/v1/friction", &query)).await?;
+    let period = args
+        .since
+        .as_ref()
+        .map_or("this month", |_| "in this period");
+    printer.report(&report, |paint| {
+        views::friction(&report.report, period, args.names, paint)
+    })?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,181 @@
+//! Ranks texts for a question by BM25 (Robertson and Zaragoza, 2009).
+//!
+//! A text scores as a whole, plus its best line. In the docs a line is a paragraph, a command or a row of a table, so a line
+//! with all words of the question is likely to be its answer.
+
+/// How quickly repetitions of a word stop counting.
+const K1: f64 = 1.2;
+/// How much a long text is discounted.
+const B: f64 = 0.6;
+/// A word of the title counts as this many words.
+const TITLE_REPEATS: usize = 3;
+const SYNONYM_WEIGHT: f64 = 0.8;
+
+const IGNORED: &str = "a about am an and any are as at be by can could do does for from get has have how i if in into is it \
+    its know me mean more much my need of on or our own platform please s see should so t that the their there this to use \
+    used using want was way we what when where which who will with would you your";
+
+/// Words that people use for each other.
+const SYNONYMS: &[&str] = &[
+    "stop cancel kill abort",
+    "wait queue pending stuck",
+    "secret password credential",
+    "deploy serve endpoint",
+    "track record",
+    "package library dependency requirements pip",
+    "save checkpoint",
+    "undo rollback revert roll",
+    "shell ssh exec enter",
+    "cost spend spent bill charge",
+    "container docker",
+    "sweep hyperparameter tune",
+    "schedule cron nightly",
+    "invite colleague teammate",
+    "request predict inference ask",
+    "replica scale",
+];
+
+/// Something that can be found.
+pub struct Text<'a> {
+    /// Its title.
+    pub title: &'a str,
+    /// What it is a part of.
+    pub context: &'a str,
+    /// Its lines.
+    pub lines: Vec<&'a str>,
+    /// Factor of its score.
+    pub weight: f64,
+}
+
+/// A text that has words of the question.
+pub struct Found {
+    /// Its index.
+    pub text: usize,
+    /// Indexes of its lines, the best first.
+    pub lines: Vec<usize>,
+    score: f64,
+}
+
+/// Removes English endings, so that `stopped`, `stops` and `stop` are one term.
+fn stem(word: &str) -> String {
+    let endings = [("ies", "y"), ("ing", ""), ("ed", ""), ("s", "")];
+    let shortened = endings.iter().find_map(|(ending, instead)| {
+        let rest = word
+            .strip_suffix(ending)
+            .filter(|rest| rest.len() >= 3 && !word.ends_with("ss"))?;
+        Some(format!("{rest}{instead}"))
+    });
+    let mut stem = shortened.unwrap_or_else(|| word.to_owned());
+    if stem.len() > 3 && stem.ends_with('e') {
+        stem.pop();
+    }
+    if matches!(stem.as_bytes(), [_, _, .., before, last] if before == last) {
+        stem.pop();
+    }
+    // What other schedulers call a job is a run here.
+    if stem == "job" {
+        "run".to_owned()
+    } else {
+        stem
+    }
+}
+
+fn terms(text: &str) -> Vec<String> {
+    static SORTED: std::sync::LazyLock<Vec<&str>> = std::sync::LazyLock::new(|| {
+        let mut words: Vec<&str> = IGNORED.split(' ').collect();
+        words.sort_unstable();
+        words
+    });
+    let text = text.to_lowercase();
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+    words
+        .filter(|word| !word.is_empty() && SORTED.binary_search(word).is_err())
+        .map(stem)
+        .collect()
+}
+
+/// For each term of the question: it and its synonyms, each weighted by how rare it is.
+fn weighted(question: &str, texts: &[Vec<String>]) -> Vec<Vec<(String, f64)>> {
+    let rarity = |term: &String| {
+        let having = texts.iter().filter(|text| text.contains(term)).count() as f64;
+        (1.0 + (texts.len() as f64 - having + 0.5) / (having + 0.5)).ln()
+    };
+    let mut asked = terms(question);
+    asked.sort();
+    asked.dedup();
+    let with_synonyms = |term: String| {
+        let groups = SYNONYMS.iter().map(|group| terms(group));
+        let synonyms = groups.filter(|group| group.contains(&term)).flatten();
+        let mut all: Vec<_> = synonyms.map(|synonym| (synonym, SYNONYM_WEIGHT)).collect();
+        all.push((term, 1.0));
+        for (term, weight) in &mut all {
+            *weight *= rarity(term);
+        }
+        all
+    };
+    asked.into_iter().map(with_synonyms).collect()
+}
+
+fn bm25(question: &[Vec<(String, f64)>], text: &[String], mean_length: f64) -> f64 {
+    let saturation = K1 * (1.0 - B + B * text.len() as f64 / mean_length);
+    let score = |(term, weight): &(String, f64)| {
+        let count = text.iter().filter(|word| *word == term).count() as f64;
+        weight * count * (K1 + 1.0) / (count + saturation)
+    };
+    question
+        .iter()
+        .map(|synonyms| synonyms.iter().map(score).fold(0.0, f64::max))
+        .sum()
+}
+
+fn mean_length<'a>(texts: impl Iterator<Item = &'a Vec<String>>) -> f64 {
+    let (count, sum) = texts.fold((0.0, 0.0), |(count, sum), text| {
+        (count + 1.0, sum + text.len() as f64)
+    });
+    sum / count
+}
+
+/// The texts that have words of the question, the best first.
+pub fn rank(question: &str, texts: &[Text]) -> Vec<Found> {
+    let (mut wholes, mut lines) = (Vec::new(), Vec::new());
+    for text in texts {
+        let (title, context) = (terms(text.title), terms(text.context));
+        let own: Vec<Vec<String>> = text.lines.iter().map(|line| terms(line)).collect();
+        wholes.push(
+            [
+                own.concat(),
+                vec![title.clone(); TITLE_REPEATS].concat(),
+                context.clone(),
+            ]
+            .concat(),
+        );
+        let in_context = own
+            .into_iter()
+            .map(|line| [line, title.clone(), context.clone()].concat());
+        lines.push(in_context.collect::<Vec<_>>());
+    }
+    let question = weighted(question, &wholes);
+    let (of_whole, of_line) = (
+        mean_length(wholes.iter()),
+        mean_length(lines.iter().flatten()),
+    );
+    let found = texts.iter().enumerate().filter_map(|(index, text)| {
+        let scores = lines[index]
+            .iter()
+            .map(|line| bm25(&question, line, of_line));
+        let mut scores: Vec<(usize, f64)> = scores
+            .enumerate()
+            .filter(|(_, score)| *score > 0.0)
+            .collect();
+        scores.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        let (_, best) = *scores.first()?;
+        Some(Found {
+            text: index,
+            lines: scores.into_iter().map(|(line, _)| line).collect(),
+            score: (bm25(&question, &wholes[index], of_whole) + best) * text.weight,
+        })
+    });
+    let mut found: Vec<Found> = found.collect();
+    found.sort_by(|one, other| other.score.total_cmp(&one.score));
+    found
+}

@@ -1,0 +1,142 @@
+//! The closed list of causes, and which cause an error has.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+macro_rules! causes {
+    ($($name:ident = $words:literal,)*) => {
+        /// What got in somebody's way.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum FrictionCause {
+            $(#[doc = $words] $name,)*
+            /// met another error; also stands for a cause that this version does not know
+            #[serde(other)]
+            Other,
+        }
+
+        impl FrictionCause {
+            /// The rest of a sentence that begins with "15 people".
+            pub fn words(self) -> &'static str {
+                match self {
+                    $(Self::$name => $words,)*
+                    Self::Other => "met another error",
+                }
+            }
+        }
+    };
+}
+
+// The names are stored: never change one.
+causes! {
+    UnknownCommand = "typed a command that does not exist",
+    UnknownFlag = "used a flag or argument that the command does not have",
+    MissingArgument = "left out a required argument",
+    ConflictingFlags = "combined flags that exclude each other",
+    InvalidValue = "gave a value that is not valid",
+    NotLoggedIn = "had no valid login",
+    Forbidden = "lacked the role for a command",
+    NotFound = "named something that does not exist",
+    Conflict = "tried to change something that was no longer in that state",
+    TooLarge = "sent more than the platform accepts",
+    Unavailable = "got no answer from the platform",
+    NoScript = "named no script that is in the folder",
+    ProjectFile = "had an error in platform.toml",
+    Folder = "had a folder that could not be packed",
+    TeamTag = "could not name a team tag",
+    CostTag = "could not name a required cost tag",
+    Quota = "asked for more GPUs than the quota allows",
+    Budget = "ran into a spent budget",
+    MemoryCap = "asked for more GPU memory than the model's cap",
+    NoSuchNode = "asked for hardware or a runtime that the pool does not have",
+    Priority = "asked for a priority above their own",
+    MissingSecret = "named a secret that is not set",
+    ModelNotRegistered = "named a model that is not registered",
+    ModelBelowThreshold = "deployed a model that lacks the required metric",
+    ReasonNeeded = "left a default without a reason",
+    Guardrail = "ran into another rule of the policy",
+    FirstRunScript = "had a first run whose program failed",
+    FirstRunPackages = "had a first run whose packages did not install",
+    FirstRunLaunch = "had a first run whose program or image did not start",
+    FirstRunMemory = "had a first run that ran out of memory",
+    FirstRunTimeLimit = "had a first run that hit its time limit",
+    FirstRunPlatform = "had a first run that failed for lack of a working node",
+    DeploymentFailed = "saw a deployment fail",
+    AbandonedAfterFailure = "gave up a deployment that had failed",
+    AbandonedWithoutApproval = "gave up a deployment that got no approval",
+    AbandonedWhileStarting = "stopped a deployment before it served, and did not try again",
+    ReadHelp = "read the help of a command",
+    AskedDocs = "searched the docs",
+    NoAnswerInDocs = "found no answer in the docs",
+    AskedTeam = "asked the platform team for help",
+}
+
+use FrictionCause as Cause;
+
+/// Fixed parts of the platform's error messages, with their cause. The first match counts.
+///
+/// Errors carry only a coarse code, and this table also works for those of older servers. A test of the command line
+/// checks that each phrase is still in a message.
+pub const PHRASES: &[(&str, FrictionCause)] = &[
+    (" is not served: ", Cause::DeploymentFailed),
+    (
+        "the docs have nothing on this question",
+        Cause::NoAnswerInDocs,
+    ),
+    ("required cost tag", Cause::CostTag),
+    (" is not an allowed value", Cause::CostTag),
+    (" stops new runs", Cause::Budget),
+    (" has a limit of ", Cause::Quota),
+    (" has a quota of ", Cause::Quota),
+    (" MiB of each GPU, and ", Cause::MemoryCap),
+    (" MiB of GPU memory in sum", Cause::MemoryCap),
+    ("the largest node of pool ", Cause::NoSuchNode),
+    ("no node of pool ", Cause::NoSuchNode),
+    (" that can hold a member", Cause::NoSuchNode),
+    (" is not in pool ", Cause::NoSuchNode),
+    (" has no nodes", Cause::NoSuchNode),
+    (" has no GPUs", Cause::NoSuchNode),
+    (" MiB of GPU memory are asked for", Cause::NoSuchNode),
+    ("the highest class open to you", Cause::Priority),
+    (" has no secret ", Cause::MissingSecret),
+    (" is not registered", Cause::ModelNotRegistered),
+    (
+        "the run that trained it logged no ",
+        Cause::ModelBelowThreshold,
+    ),
+    (", and needs ", Cause::ModelBelowThreshold),
+    ("this wants a reason", Cause::ReasonNeeded),
+    (" is no reason", Cause::ReasonNeeded),
+    ("nothing to run", Cause::NoScript),
+    (" is not in the folder ", Cause::NoScript),
+    (" lies outside the folder ", Cause::NoScript),
+    ("platform.toml", Cause::ProjectFile),
+    ("the folder holds ", Cause::Folder),
+    (" cannot be packed", Cause::Folder),
+    (" so it is not packed", Cause::Folder),
+];
+
+impl FrictionCause {
+    /// The cause of an error, from its code and message. Nothing of the message is kept.
+    pub fn of_error(code: &str, message: &str) -> Self {
+        let found = PHRASES.iter().find(|(phrase, _)| message.contains(phrase));
+        match (found, code) {
+            (Some((_, Self::CostTag)), _) if names_team_tag(message) => Self::TeamTag,
+            (Some((_, cause)), _) => *cause,
+            (None, "invalid") => Self::InvalidValue,
+            (None, "unauthenticated") => Self::NotLoggedIn,
+            (None, "forbidden") => Self::Forbidden,
+            (None, "not-found") => Self::NotFound,
+            (None, "conflict") => Self::Conflict,
+            (None, "too-large") => Self::TooLarge,
+            (None, "unavailable") => Self::Unavailable,
+            (None, "refused") => Self::Guardrail,
+            (None, _) => Self::Other,
+        }
+    }
+}
+
+fn names_team_tag(message: &str) -> bool {
+    let mut words = message.split([' ', ',', ';']);
+    words.any(|word| word == "team" || word.starts_with("team="))
+}

@@ -1,0 +1,129 @@
+//! Events grouped by cause, with what people did next.
+
+use super::{FrictionCause, FrictionEvent};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// What got in people's way in a period.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FrictionReport {
+    /// Start of the period.
+    pub since_us: u64,
+    /// End of the period.
+    pub until_us: u64,
+    /// Whether friction is being counted.
+    pub counting: bool,
+    /// One for each cause, those that most people met first.
+    pub clusters: Vec<FrictionCluster>,
+}
+
+/// All events of one cause.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FrictionCluster {
+    /// The cause.
+    pub cause: FrictionCause,
+    /// The cause in words, for example `could not name a team tag`.
+    pub words: String,
+    /// Who met it.
+    pub people: Vec<String>,
+    /// How often they did.
+    pub times: u64,
+    /// Commands, with the number of events of each.
+    pub commands: Vec<FrictionCount>,
+    /// Actions of the audit log, with the number of people for whom it was the next after they first met the cause.
+    pub next: Vec<FrictionCount>,
+    /// People who changed nothing in the 7 days after that, or have not yet.
+    pub stuck: Vec<String>,
+    /// Median time to that next action. Absent: nobody has made one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub median_us: Option<u64>,
+    /// Longest time to that next action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longest_us: Option<u64>,
+}
+
+/// How often a command or an action occurred.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FrictionCount {
+    /// The command or action.
+    pub name: String,
+    /// How often.
+    pub count: u64,
+}
+
+/// The first change that a user made after an event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NextStep {
+    /// Its action in the audit log.
+    pub action: String,
+    /// Time from the event to it.
+    pub after_us: u64,
+}
+
+/// When each user first met each cause.
+pub fn firsts(events: &[(String, FrictionEvent)]) -> BTreeMap<(FrictionCause, &str), u64> {
+    let mut firsts = BTreeMap::new();
+    for (user, event) in events {
+        let first_us = firsts
+            .entry((event.cause, user.as_str()))
+            .or_insert(u64::MAX);
+        *first_us = event.at_us.min(*first_us);
+    }
+    firsts
+}
+
+/// Groups the events of users by cause. `next` has the step that followed each of [`firsts`], if any did.
+pub fn clusters(
+    events: &[(String, FrictionEvent)],
+    next: &BTreeMap<(FrictionCause, &str), NextStep>,
+) -> Vec<FrictionCluster> {
+    let mut people = BTreeMap::<FrictionCause, Vec<&str>>::new();
+    for (cause, user) in firsts(events).into_keys() {
+        people.entry(cause).or_default().push(user);
+    }
+    let cluster = |(cause, people): (FrictionCause, Vec<&str>)| {
+        let of_cause = events.iter().filter(|(_, event)| event.cause == cause);
+        let commands = counted(of_cause.map(|(_, event)| event.command.as_str()));
+        let (mut steps, mut stuck) = (Vec::new(), Vec::new());
+        for user in &people {
+            match next.get(&(cause, *user)) {
+                Some(step) => steps.push(step),
+                None => stuck.push((*user).to_owned()),
+            }
+        }
+        steps.sort_by_key(|step| step.after_us);
+        let middle = |place: usize| steps[place / 2].after_us;
+        FrictionCluster {
+            cause,
+            words: cause.words().to_owned(),
+            people: people.into_iter().map(str::to_owned).collect(),
+            times: commands.iter().map(|command| command.count).sum(),
+            commands,
+            next: counted(steps.iter().map(|step| step.action.as_str())),
+            stuck,
+            median_us: (!steps.is_empty())
+                .then(|| middle(steps.len() - 1).midpoint(middle(steps.len()))),
+            longest_us: steps.last().map(|step| step.after_us),
+        }
+    };
+    let mut clusters: Vec<FrictionCluster> = people.into_iter().map(cluster).collect();
+    clusters.sort_by_key(|cluster| Reverse((cluster.people.len(), cluster.times)));
+    clusters
+}
+
+/// The most frequent first.
+fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<FrictionCount> {
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for name in names {
+        *counts.entry(name).or_default() += 1;
+    }
+    let count = |(name, count): (&str, u64)| FrictionCount {
+        name: name.to_owned(),
+        count,
+    };
+    let mut counts: Vec<FrictionCount> = counts.into_iter().map(count).collect();
+    counts.sort_by_key(|one| Reverse(one.count));
+    counts
+}

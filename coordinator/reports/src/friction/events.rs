@@ -1,0 +1,71 @@
+//! One event of friction, and how many of a user's events are kept.
+
+use super::FrictionCause;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How long an event is kept: a quarter can be compared with the one before.
+pub const KEPT_US: u64 = 190 * 86_400 * 1_000_000;
+/// Most events that are kept of one user.
+pub const MOST_PER_USER: usize = 500;
+
+/// One time that something got in a user's way.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FrictionEvent {
+    /// When it happened.
+    pub at_us: u64,
+    /// Name of the command without its arguments, such as `platform runs list`, or the route, such as `POST /v1/runs`.
+    pub command: String,
+    /// What got in the way.
+    pub cause: FrictionCause,
+}
+
+/// Events of one user.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FrictionBatch {
+    /// The events, at most 500.
+    pub events: Vec<FrictionEvent>,
+}
+
+impl FrictionEvent {
+    /// Whether its command has the form of a command's name. Flags, paths and sentences do not.
+    pub fn names_a_command(&self) -> bool {
+        let is_word = |word: &str| {
+            word.starts_with(|letter: char| letter.is_ascii_lowercase())
+                && word.len() <= 20
+                && word
+                    .bytes()
+                    .all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+        };
+        let words: Vec<&str> = self.command.split(' ').collect();
+        words[0] == "platform" && words.len() <= 4 && words.into_iter().all(is_word)
+    }
+}
+
+/// A user's events after new ones have come, oldest first. An event that comes twice counts once.
+pub fn merge(
+    mut kept: Vec<FrictionEvent>,
+    new: Vec<FrictionEvent>,
+    now_us: u64,
+) -> Vec<FrictionEvent> {
+    kept.extend(new);
+    kept.retain(|event| event.at_us.saturating_add(KEPT_US) > now_us);
+    kept.sort();
+    kept.dedup();
+    let mut counts = BTreeMap::<FrictionCause, usize>::new();
+    for event in &kept {
+        *counts.entry(event.cause).or_default() += 1;
+    }
+    // The most frequent cause loses its oldest events, so that a script in a loop does not displace the others.
+    while kept.len() > MOST_PER_USER
+        && let Some((cause, count)) = counts.iter_mut().max_by_key(|(_, count)| **count)
+        && let Some(oldest) = kept.iter().position(|event| event.cause == *cause)
+    {
+        *count -= 1;
+        kept.remove(oldest);
+    }
+    kept
+}

@@ -1,0 +1,274 @@
+//! Gives newcomers a buddy, tells buddies, and counts failed first runs and abandoned deployments.
+//!
+//! All of it is derived from the last week of the state. A new leader finds the same again, which changes nothing: an event
+//! is stored once, and the key of a notification is taken once.
+
+use super::LEADER;
+use crate::driver::DriverHandle;
+use crate::support::newcomers::{self, Person};
+use crate::support::{WEEK_US, friction, requests};
+use coordinator_core::model::{
+    Audience, EndKind, MemberEnd, PEOPLE_LEVEL, Release, ReleasePhase, ReleaseStep, Role, RunId,
+    RunOutcome, RunPhase, Topic, UserName,
+};
+use coordinator_core::state::commands::{ChangeSupport, Notify};
+use coordinator_core::state::{Command, State};
+use coordinator_reports::friction::{FrictionCause, FrictionEvent};
+use coordinator_tracking::Tracking;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+/// A failed release is replaced when its version is deployed again, which takes a person longer than this.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
+/// Runs that one look reads. It bounds how long a new leader holds the state.
+const RUNS_AT_ONCE: usize = 20_000;
+
+/// Assigns buddies and notifies them.
+pub async fn buddies(driver: DriverHandle) {
+    let mut sent = BTreeSet::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        // One at a time, because each pairing changes who is least busy.
+        while let Some(change) = driver.read(|state| assignment(state, crate::now_us())) {
+            if driver
+                .propose(LEADER, None, Command::ChangeSupport(change))
+                .await
+                .is_err()
+            {
+                break;
+            }
+        }
+        let due = driver.read(|state| notifications(state, crate::now_us()));
+        sent.retain(|key| due.iter().any(|notify| notify.key == *key));
+        for notify in due {
+            let key = notify.key.clone();
+            if !sent.contains(&key)
+                && driver
+                    .propose(LEADER, None, Command::Notify(notify))
+                    .await
+                    .is_ok()
+            {
+                sent.insert(key);
+            }
+        }
+    }
+}
+
+fn assignment(state: &State, now_us: u64) -> Option<ChangeSupport> {
+    let support = state.support();
+    if support.volunteers.is_empty() || !state.cluster().supports(PEOPLE_LEVEL) {
+        return None;
+    }
+    let people = newcomers::people(state, now_us);
+    let user = *newcomers::waiting(support, &people, now_us).first()?;
+    let buddy = newcomers::choose(support, &people, &people[user].tenant, now_us)?;
+    Some(ChangeSupport::AssignBuddy(user.clone(), buddy.clone()))
+}
+
+fn is_recent(at_us: u64, now_us: u64) -> bool {
+    at_us.saturating_add(WEEK_US) > now_us
+}
+
+fn has_served(steps: &[ReleaseStep]) -> bool {
+    let mut phases = steps.iter().map(|step| step.phase);
+    phases.any(|phase| {
+        matches!(
+            phase,
+            ReleasePhase::Staged | ReleasePhase::Promoting | ReleasePhase::Serving
+        )
+    })
+}
+
+/// What buddies are to be told: that they have a newcomer, and that a deployment has failed of a user who has never had
+/// one that served.
+fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
+    let pairs = &state.support().buddies;
+    if pairs.is_empty() {
+        return Vec::new();
+    }
+    let (mut served, mut failed) = (BTreeSet::new(), BTreeMap::new());
+    for deployment in state.deployments().values() {
+        for release in deployment.releases.values() {
+            if has_served(&release.steps) {
+                served.insert(&release.by);
+            } else if release.phase == ReleasePhase::Failed && is_recent(release.since_us(), now_us)
+            {
+                failed.insert(&release.by, (&deployment.tenant, release));
+            }
+        }
+    }
+    let (people, mut due) = (newcomers::people(state, now_us), Vec::new());
+    for pair in pairs {
+        let (user, buddy) = (&pair.user, &pair.buddy);
+        let Some(Person { tenant, role, .. }) = people.get(buddy) else {
+            continue;
+        };
+        let notify = |key, title, text| Notify {
+            key,
+            topic: Topic::Buddy,
+            to: Audience::UserIn(buddy.clone(), tenant.clone()),
+            title,
+            text,
+        };
+        if is_recent(pair.since_us, now_us) {
+            let text =
+                format!("Say hello to {user}. You will be told if their first deployment fails.");
+            due.push(notify(
+                format!("buddy/{user}/{buddy}"),
+                format!("You are the buddy of {user}"),
+                text,
+            ));
+        }
+        if let Some((served_by, release)) = failed.get(user).filter(|_| !served.contains(user)) {
+            let request = &release.spec.request;
+            // A buddy of another tenant may not see the model.
+            let text = match tenant == *served_by || *role == Role::PlatformAdmin {
+                true => format!(
+                    "{} v{} is not served: {}\nSee it with: platform deployments show {}",
+                    request.model,
+                    request.version,
+                    release.failure.as_deref().unwrap_or("it failed"),
+                    request.model
+                ),
+                false => format!("You are the buddy of {user}. Ask them whether they need help."),
+            };
+            due.push(notify(
+                format!("first-deployment/{user}/{buddy}"),
+                format!("The first deployment of {user} has failed"),
+                text,
+            ));
+        }
+    }
+    due
+}
+
+/// Stores the friction that only the state shows. While the tracking store is down, the next look tries again.
+pub async fn count(driver: DriverHandle, tracking: Tracking) {
+    let (mut first_runs, mut stored) = (FirstRuns::default(), BTreeSet::new());
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let now_us = crate::now_us();
+        let mut found = driver.read(|state| {
+            let mut found = first_runs.failed(state);
+            found.extend(abandoned(state));
+            found
+        });
+        found.retain(|(_, event)| event.at_us <= now_us && is_recent(event.at_us, now_us));
+        stored.retain(|known| found.contains(known));
+        for one in found {
+            let (user, event) = &one;
+            if !stored.contains(&one)
+                && friction::record(&driver, &tracking, user.as_str(), vec![event.clone()])
+                    .await
+                    .is_ok()
+            {
+                stored.insert(one);
+            }
+        }
+    }
+}
+
+/// Deletes expired friction and requests for help.
+pub async fn expire(tracking: Tracking) {
+    loop {
+        tokio::time::sleep(EXPIRE_EVERY).await;
+        let now_us = crate::now_us();
+        let of_friction = friction::expire(&tracking, now_us).await;
+        if let Err(error) = of_friction.and(requests::expire(&tracking, now_us).await) {
+            tracing::warn!(%error, "expired friction and requests for help could not be deleted");
+        }
+    }
+}
+
+fn event(at_us: u64, command: &str, cause: FrictionCause) -> FrictionEvent {
+    FrictionEvent {
+        at_us,
+        command: command.to_owned(),
+        cause,
+    }
+}
+
+/// Each user's first run, among the runs that were read so far.
+#[derive(Default)]
+struct FirstRuns {
+    read_through: Option<RunId>,
+    of_user: BTreeMap<UserName, RunId>,
+}
+
+impl FirstRuns {
+    fn failed(&mut self, state: &State) -> Vec<(UserName, FrictionEvent)> {
+        let after = self.read_through.map_or(Bound::Unbounded, Bound::Excluded);
+        for (id, run) in state
+            .runs()
+            .range((after, Bound::Unbounded))
+            .take(RUNS_AT_ONCE)
+        {
+            self.read_through = Some(*id);
+            if run.spec.serving.is_none() {
+                self.of_user.entry(run.user.clone()).or_insert(*id);
+            }
+        }
+        let failed = self.of_user.iter().filter_map(|(user, id)| {
+            let run = state.runs().get(id)?;
+            let RunPhase::Ended {
+                outcome: RunOutcome::Failed,
+                at_us,
+            } = run.phase
+            else {
+                return None;
+            };
+            let end = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
+            Some((
+                user.clone(),
+                event(at_us, "platform run", cause_of_end(end)),
+            ))
+        });
+        failed.collect()
+    }
+}
+
+fn cause_of_end(end: Option<&MemberEnd>) -> FrictionCause {
+    let Some(end) = end.filter(|end| !end.kind.is_loss()) else {
+        return FrictionCause::FirstRunPlatform;
+    };
+    match end.kind {
+        EndKind::LaunchFailed { .. } if end.message.contains("installing requirements") => {
+            FrictionCause::FirstRunPackages
+        }
+        EndKind::LaunchFailed { .. } => FrictionCause::FirstRunLaunch,
+        EndKind::OutOfMemory => FrictionCause::FirstRunMemory,
+        EndKind::TimeLimit => FrictionCause::FirstRunTimeLimit,
+        _ => FrictionCause::FirstRunScript,
+    }
+}
+
+/// Models whose newest release has never served. Each counts as abandoned a week after that release last moved, which
+/// may be in the future.
+fn abandoned(state: &State) -> impl Iterator<Item = (UserName, FrictionEvent)> {
+    state.deployments().values().filter_map(|deployment| {
+        let began_us = |release: &&Release| release.steps.first().map(|step| step.at_us);
+        let release = deployment.releases.values().max_by_key(began_us)?;
+        let (at_us, cause) = abandonment(&release.steps)?;
+        Some((release.by.clone(), event(at_us, "platform deploy", cause)))
+    })
+}
+
+/// When and why a release with these steps counts as abandoned, if nothing follows them.
+fn abandonment(steps: &[ReleaseStep]) -> Option<(u64, FrictionCause)> {
+    let last = steps.last().filter(|_| !has_served(steps))?;
+    let was_started = steps.iter().any(|step| {
+        matches!(
+            step.phase,
+            ReleasePhase::Validating | ReleasePhase::Starting
+        )
+    });
+    let cause = match last.phase {
+        _ if !was_started => FrictionCause::AbandonedWithoutApproval,
+        ReleasePhase::Failed => FrictionCause::AbandonedAfterFailure,
+        ReleasePhase::Retired => FrictionCause::AbandonedWhileStarting,
+        _ => return None,
+    };
+    Some((last.at_us.saturating_add(WEEK_US), cause))
+}

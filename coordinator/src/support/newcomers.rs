@@ -1,0 +1,87 @@
+//! Who is new on the platform, and which volunteer becomes their buddy.
+
+use coordinator_core::model::{Role, TenantName, UserName};
+use coordinator_core::state::State;
+use coordinator_core::state::commands::Support;
+use std::collections::BTreeMap;
+
+/// How long somebody counts as new.
+const NEW_US: u64 = 30 * 86_400 * 1_000_000;
+
+/// A user who has access.
+pub struct Person {
+    /// Their tenant.
+    pub tenant: TenantName,
+    /// Their role.
+    pub role: Role,
+    /// When they first got access.
+    pub first_us: u64,
+}
+
+/// Users who have access now, with tenant and role of their newest token.
+pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
+    let tokens = state.tokens().values();
+    let mut tokens: Vec<_> = tokens
+        .filter(|token| token.role.includes(Role::Viewer))
+        .collect();
+    tokens.sort_by_key(|token| token.created_us);
+    let (mut firsts, mut people) = (BTreeMap::new(), BTreeMap::new());
+    for token in tokens {
+        let first_us = *firsts.entry(&token.user).or_insert(token.created_us);
+        if token.holds(now_us) {
+            people.insert(
+                token.user.clone(),
+                Person {
+                    tenant: token.tenant.clone(),
+                    role: token.role,
+                    first_us,
+                },
+            );
+        }
+    }
+    people
+}
+
+/// Newcomers without a buddy. Viewers deploy nothing, and administrators and volunteers are those who help.
+pub fn waiting<'a>(
+    support: &Support,
+    people: &'a BTreeMap<UserName, Person>,
+    now_us: u64,
+) -> Vec<&'a UserName> {
+    let needs_one = |(user, person): &(&UserName, &Person)| {
+        matches!(person.role, Role::Member | Role::TenantAdmin)
+            && person.first_us.saturating_add(NEW_US) > now_us
+            && !support.volunteers.contains(user)
+            && support.buddy_of(user).is_none()
+    };
+    people
+        .iter()
+        .filter(needs_one)
+        .map(|(user, _)| user)
+        .collect()
+}
+
+/// The volunteer for a newcomer: one of their tenant if there is one, who can see their runs. Among those, the one who
+/// has got the fewest newcomers lately.
+pub fn choose<'a>(
+    support: &'a Support,
+    people: &BTreeMap<UserName, Person>,
+    tenant: &TenantName,
+    now_us: u64,
+) -> Option<&'a UserName> {
+    let present = support
+        .volunteers
+        .iter()
+        .filter_map(|volunteer| Some((volunteer, people.get(volunteer)?)));
+    let chosen = present.min_by_key(|(volunteer, person)| {
+        let recent = support
+            .buddies
+            .iter()
+            .filter(|pair| pair.since_us.saturating_add(NEW_US) > now_us);
+        (
+            person.tenant != *tenant,
+            recent.filter(|pair| pair.buddy == **volunteer).count(),
+        )
+    });
+    chosen.map(|(volunteer, _)| volunteer)
+}

@@ -1,0 +1,63 @@
+//! Requests for help in the tracking store. They hold users' text and logs, which do not belong in the replicated log.
+
+use coordinator_tracking::{Edits, Tracking, TrackingError, Which};
+use platform_proto::http::{HelpClosed, HelpView};
+
+const KIND: &str = "help-request";
+/// All documents have one scope, so that one query reads them.
+const SCOPE: &str = "";
+/// How long a request is kept: a week can be compared with the same week of the year before.
+const KEPT_US: u64 = 400 * 86_400 * 1_000_000;
+
+/// All requests, oldest first.
+pub async fn all(tracking: &Tracking) -> Result<Vec<HelpView>, TrackingError> {
+    let documents = tracking.documents(KIND, Which::Of(SCOPE)).await?;
+    documents.iter().map(|document| document.read()).collect()
+}
+
+/// The request with this number.
+pub async fn one(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, TrackingError> {
+    let documents = tracking
+        .documents(KIND, Which::One(&id.to_string()))
+        .await?;
+    documents
+        .first()
+        .map(|document| document.read())
+        .transpose()
+}
+
+/// Stores a request unless its number is taken, and closes it if asked and it is open. Returns what is stored.
+pub async fn store(
+    tracking: &Tracking,
+    request: HelpView,
+    closed: Option<HelpClosed>,
+) -> Result<HelpView, TrackingError> {
+    let id = request.id.to_string();
+    let change = tracking.change_documents(KIND, Which::One(&id), move |found, _| {
+        let mut request = found
+            .first()
+            .map_or(Ok(request), |document| document.read())?;
+        request.closed = request.closed.or(closed);
+        Ok((
+            Edits::default().put(request.id.to_string(), SCOPE, &request)?,
+            request,
+        ))
+    });
+    change.await
+}
+
+/// Deletes expired requests.
+pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingError> {
+    let change = tracking.change_documents(KIND, Which::Of(SCOPE), move |found, _| {
+        let expired = found
+            .into_iter()
+            .filter(|document| document.created_us.saturating_add(KEPT_US) <= now_us);
+        Ok((
+            expired.fold(Edits::default(), |edits, document| {
+                edits.remove(document.id)
+            }),
+            (),
+        ))
+    });
+    change.await
+}
