@@ -167,3 +167,6 @@ pub fn send() -> Option<()> {
         .is_none_or(|failure| failure.exit == exit::USAGE);
     is_done.then(|| fs::remove_file(folder.join(SENDING)).ok())?
 }
+
+#[cfg(test)]
+mod tests;

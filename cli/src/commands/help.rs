@@ -2,6 +2,8 @@
 
 mod pages;
 mod ranking;
+#[cfg(test)]
+mod tests;
 
 use super::Outcome;
 use crate::client::{Client, with_query};

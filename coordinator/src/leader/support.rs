@@ -272,3 +272,84 @@ fn abandonment(steps: &[ReleaseStep]) -> Option<(u64, FrictionCause)> {
     };
     Some((last.at_us.saturating_add(WEEK_US), cause))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_that_never_served_is_abandoned_a_week_after_its_last_step() {
+        use FrictionCause::{
+            AbandonedAfterFailure, AbandonedWhileStarting, AbandonedWithoutApproval,
+        };
+        use ReleasePhase::{
+            AwaitingApproval, Failed, Retired, Retiring, Staged, Starting, Validating,
+        };
+        let cases: [(&[ReleasePhase], _); 7] = [
+            (&[Validating, Failed], Some(AbandonedAfterFailure)),
+            (
+                &[AwaitingApproval, Starting, Failed],
+                Some(AbandonedAfterFailure),
+            ),
+            (&[AwaitingApproval], Some(AbandonedWithoutApproval)),
+            (&[AwaitingApproval, Failed], Some(AbandonedWithoutApproval)),
+            (
+                &[Validating, Retiring, Retired],
+                Some(AbandonedWhileStarting),
+            ),
+            (&[Validating, Starting], None),
+            (&[Validating, Starting, Staged, Retiring, Retired], None),
+        ];
+        for (phases, cause) in cases {
+            let step = |(phase, at_us): (&ReleasePhase, u64)| ReleaseStep {
+                phase: *phase,
+                at_us,
+                canary_percent: 0,
+            };
+            let steps: Vec<_> = phases.iter().zip(1..).map(step).collect();
+            assert_eq!(
+                abandonment(&steps),
+                cause.map(|cause| (phases.len() as u64 + WEEK_US, cause)),
+                "{phases:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_failed_first_run_has_the_cause_of_its_end() {
+        let launch = |node_fault| EndKind::LaunchFailed { node_fault };
+        for (kind, message, cause) in [
+            (
+                EndKind::Exited { code: 1 },
+                "",
+                FrictionCause::FirstRunScript,
+            ),
+            (
+                launch(false),
+                "installing requirements failed: no such package",
+                FrictionCause::FirstRunPackages,
+            ),
+            (
+                launch(true),
+                "installing requirements failed: the node's disk is full",
+                FrictionCause::FirstRunPlatform,
+            ),
+            (
+                launch(false),
+                "command not found: pyhton",
+                FrictionCause::FirstRunLaunch,
+            ),
+            (EndKind::OutOfMemory, "", FrictionCause::FirstRunMemory),
+        ] {
+            assert_eq!(
+                cause_of_end(Some(&MemberEnd {
+                    kind,
+                    message: message.to_owned()
+                })),
+                cause,
+                "{message}"
+            );
+        }
+        assert_eq!(cause_of_end(None), FrictionCause::FirstRunPlatform);
+    }
+}

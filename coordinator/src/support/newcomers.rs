@@ -85,3 +85,53 @@ pub fn choose<'a>(
     });
     chosen.map(|(volunteer, _)| volunteer)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coordinator_core::state::commands::Buddy;
+
+    const NOW_US: u64 = 10 * NEW_US;
+
+    fn name(text: &str) -> UserName {
+        UserName::new(text).unwrap()
+    }
+
+    #[test]
+    fn newcomers_get_the_least_busy_volunteer_who_is_there_and_one_of_their_tenant_first() {
+        let tenant = |text| TenantName::new(text).unwrap();
+        let people = [
+            ("ana", "nlp", Role::Member, NOW_US),
+            ("ben", "nlp", Role::Member, NOW_US),
+            ("eve", "vision", Role::Member, 0),
+            ("max", "ads", Role::Member, NOW_US),
+            ("old", "nlp", Role::Member, NOW_US - NEW_US),
+            ("vic", "nlp", Role::Viewer, NOW_US),
+        ];
+        let people = BTreeMap::from(people.map(|(user, of, role, first_us)| {
+            (
+                name(user),
+                Person {
+                    tenant: tenant(of),
+                    role,
+                    first_us,
+                },
+            )
+        }));
+        let mut support = Support::default();
+        support.volunteers = ["gone", "ben", "eve"].map(name).to_vec();
+        assert_eq!(
+            waiting(&support, &people, NOW_US),
+            [&name("ana"), &name("max")]
+        );
+
+        support.buddies.push(Buddy {
+            user: name("ana"),
+            buddy: name("ben"),
+            since_us: NOW_US,
+        });
+        assert_eq!(waiting(&support, &people, NOW_US), [&name("max")]);
+        let chosen = |of| choose(&support, &people, &tenant(of), NOW_US).map(UserName::as_str);
+        assert_eq!((chosen("nlp"), chosen("ads")), (Some("ben"), Some("eve")));
+    }
+}

@@ -76,3 +76,101 @@ pub fn announced(coming: &[(u64, u64)], last: Option<u64>, now_us: u64) -> Optio
         .or(coming.first());
     chosen.map(|(id, _)| *id)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coordinator_core::model::CalendarKind;
+
+    #[test]
+    fn an_event_repeats_at_its_local_time_until_its_last_day() {
+        use Repeat::{Fortnightly, Monthly, Weekly};
+        let zone = TimeZone::get("Europe/Berlin").unwrap();
+        for (start, repeat, now, next) in [
+            (
+                "2027-03-23T14:00",
+                None,
+                "2027-03-23T13:59Z",
+                "Tue 2027-03-23 14:00 CET",
+            ),
+            ("2027-03-23T14:00", None, "2027-03-23T14:00Z", ""),
+            (
+                "2027-03-23T14:00",
+                Some(Weekly),
+                "2027-03-24T00:00Z",
+                "Tue 2027-03-30 14:00 CEST",
+            ),
+            (
+                "2027-03-23T14:00",
+                Some(Fortnightly),
+                "2027-03-24T00:00Z",
+                "Tue 2027-04-06 14:00 CEST",
+            ),
+            // The fourth Tuesday, and the last one.
+            (
+                "2027-03-23T14:00",
+                Some(Monthly),
+                "2027-05-26T00:00Z",
+                "Tue 2027-06-22 14:00 CEST",
+            ),
+            (
+                "2027-03-30T14:00",
+                Some(Monthly),
+                "2027-04-01T00:00Z",
+                "Tue 2027-04-27 14:00 CEST",
+            ),
+            // The clocks skip this time.
+            (
+                "2027-03-21T02:30",
+                Some(Weekly),
+                "2027-03-22T00:00Z",
+                "Sun 2027-03-28 03:30 CEST",
+            ),
+            (
+                "2027-03-23T14:00",
+                Some(Weekly),
+                "2027-06-23T00:00Z",
+                "Tue 2027-06-29 14:00 CEST",
+            ),
+            ("2027-03-23T14:00", Some(Weekly), "2027-06-30T00:00Z", ""),
+        ] {
+            let entry = CalendarEntry {
+                kind: CalendarKind::OfficeHours,
+                title: "Ask us".to_owned(),
+                place: None,
+                start: start.to_owned(),
+                duration_ms: 3_600_000,
+                repeat,
+                until: Some("2027-06-29".to_owned()),
+            };
+            let now_us = now.parse::<Timestamp>().unwrap().as_microsecond() as u64;
+            let found = next_us(&entry, &zone, now_us).map(|at_us| in_words(at_us, &zone));
+            assert_eq!(
+                found.unwrap_or_default(),
+                next,
+                "{start} {repeat:?} at {now}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_month_begins_at_local_midnight() {
+        let zone = TimeZone::get("Pacific/Auckland").unwrap();
+        let now_us = "2027-01-31T12:00Z"
+            .parse::<Timestamp>()
+            .unwrap()
+            .as_microsecond() as u64;
+        assert_eq!(
+            in_words(month_start_us(now_us, &zone), &zone),
+            "Mon 2027-02-01 00:00 NZDT"
+        );
+    }
+
+    #[test]
+    fn a_weekly_event_does_not_hide_the_others() {
+        assert_eq!(announced(&[], None, 0), None);
+        assert_eq!(announced(&[(1, 5), (2, 9)], None, 0), Some(1));
+        assert_eq!(announced(&[(1, 5), (2, 9)], Some(1), 0), Some(2));
+        assert_eq!(announced(&[(1, 5), (2, WEEK_US)], Some(1), 0), Some(1));
+    }
+}

@@ -21,6 +21,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "install.md" = OTHERS,
     "maintain.md" = OTHERS,
     "nodes.md" = OTHERS,
+    "notifications.md" = OTHERS,
     "performance.md" = OTHERS,
     "pipelines.md" = USERS,
     "run.md" = USERS,

@@ -140,3 +140,57 @@ fn names_team_tag(message: &str) -> bool {
     let mut words = message.split([' ', ',', ';']);
     words.any(|word| word == "team" || word.starts_with("team="))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_has_the_cause_of_its_phrase_or_else_of_its_code() {
+        for (code, message, cause) in [
+            ("refused", "required cost tag missing: team", Cause::TeamTag),
+            (
+                "refused",
+                "required cost tags missing: project, team",
+                Cause::TeamTag,
+            ),
+            (
+                "refused",
+                "cost tag team=npl is not an allowed value",
+                Cause::TeamTag,
+            ),
+            (
+                "refused",
+                "cost tag project=team is not an allowed value",
+                Cause::CostTag,
+            ),
+            (
+                "refused",
+                "required cost tag missing: steam",
+                Cause::CostTag,
+            ),
+            (
+                "refused",
+                "budget q4 of nlp stops new runs: it is spent",
+                Cause::Budget,
+            ),
+            (
+                "error",
+                "churn v1 is not served: budget q4 of nlp stops new runs",
+                Cause::DeploymentFailed,
+            ),
+            ("refused", "a rule of next year", Cause::Guardrail),
+            ("not-found", "run-9 does not exist", Cause::NotFound),
+            ("internal", "", Cause::Other),
+        ] {
+            assert_eq!(Cause::of_error(code, message), cause, "{message}");
+        }
+    }
+
+    #[test]
+    fn a_cause_of_a_newer_version_is_read_as_another_error() {
+        let read = |name: &str| serde_json::from_value::<Cause>(name.into()).unwrap();
+        assert_eq!(read("team-tag"), Cause::TeamTag);
+        assert_eq!(read("anything that a user typed"), Cause::Other);
+    }
+}

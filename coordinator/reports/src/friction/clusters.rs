@@ -127,3 +127,55 @@ fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<FrictionCount> {
     counts.sort_by_key(|one| Reverse(one.count));
     counts
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use FrictionCause::{Quota, TeamTag};
+    use serde_json::json;
+
+    #[test]
+    fn causes_are_ranked_by_people_and_timed_from_each_persons_first_event() {
+        let mut events = vec![
+            ("ana", 30, "platform run", TeamTag),
+            ("ana", 10, "platform run", TeamTag),
+            ("ben", 20, "platform deploy", TeamTag),
+            ("eve", 40, "platform run", TeamTag),
+        ];
+        events.extend((0..9).map(|at_us| ("ana", at_us, "platform run", Quota)));
+        let event = |(user, at_us, command, cause): (&str, u64, &str, FrictionCause)| {
+            (
+                user.to_owned(),
+                FrictionEvent {
+                    at_us,
+                    command: command.to_owned(),
+                    cause,
+                },
+            )
+        };
+        let events: Vec<_> = events.into_iter().map(event).collect();
+        assert_eq!(firsts(&events)[&(TeamTag, "ana")], 10);
+
+        let step = |action: &str, after_us| NextStep {
+            action: action.to_owned(),
+            after_us,
+        };
+        let next = BTreeMap::from([
+            ((TeamTag, "ana"), step("run.submit", 300)),
+            ((TeamTag, "ben"), step("help.ask", 100)),
+        ]);
+        let expected = json!([
+            {
+                "cause": "team-tag", "words": "could not name a team tag", "people": ["ana", "ben", "eve"], "times": 4,
+                "commands": [{"name": "platform run", "count": 3}, {"name": "platform deploy", "count": 1}],
+                "next": [{"name": "help.ask", "count": 1}, {"name": "run.submit", "count": 1}],
+                "stuck": ["eve"], "median_us": 200, "longest_us": 300,
+            },
+            {
+                "cause": "quota", "words": Quota.words(), "people": ["ana"], "times": 9,
+                "commands": [{"name": "platform run", "count": 9}], "next": [], "stuck": ["ana"],
+            },
+        ]);
+        assert_eq!(json!(clusters(&events, &next)), expected);
+    }
+}

@@ -69,3 +69,56 @@ pub fn merge(
     }
     kept
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(at_us: u64, cause: FrictionCause) -> FrictionEvent {
+        FrictionEvent {
+            at_us,
+            command: "platform run".to_owned(),
+            cause,
+        }
+    }
+
+    #[test]
+    fn events_count_once_and_expire() {
+        let [old, new] = [1, 2].map(|at_us| event(at_us, FrictionCause::Quota));
+        let both = merge(vec![new.clone()], vec![old.clone(), new.clone()], KEPT_US);
+        assert_eq!(both, [old, new.clone()]);
+        assert_eq!(merge(both, Vec::new(), KEPT_US + 1), [new]);
+    }
+
+    #[test]
+    fn a_script_in_a_loop_displaces_only_its_own_events() {
+        let rare = event(0, FrictionCause::TeamTag);
+        let flood = (1..=900).map(|at_us| event(at_us, FrictionCause::NotFound));
+        let kept = merge(vec![rare.clone()], flood.collect(), 1_000);
+        assert_eq!(
+            (kept.len(), &kept[0], kept[1].at_us),
+            (MOST_PER_USER, &rare, 402)
+        );
+    }
+
+    #[test]
+    fn only_the_name_of_a_command_is_accepted() {
+        for (command, is_name) in [
+            ("platform", true),
+            ("platform cluster snapshot save", true),
+            ("platform port-forward", true),
+            ("platform run train.py", false),
+            ("platform run --json", false),
+            ("platform help how do i", false),
+            ("platform ", false),
+            ("run", false),
+            ("", false),
+        ] {
+            let event = FrictionEvent {
+                command: command.to_owned(),
+                ..event(0, FrictionCause::Other)
+            };
+            assert_eq!(event.names_a_command(), is_name, "{command:?}");
+        }
+    }
+}

@@ -294,3 +294,15 @@ pub async fn close(
     }
     Ok(Json(request))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_log_is_its_last_lines_as_a_terminal_showed_them() {
+        assert_eq!(last_lines(b"a\r\n10%\r99%\r\n\xffb\n"), "a\n99%\n\u{fffd}b");
+        let long: String = (0..80).map(|line| format!("{line}\n")).collect();
+        assert!(last_lines(long.as_bytes()).starts_with("30\n31\n"));
+    }
+}

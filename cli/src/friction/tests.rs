@@ -1,0 +1,127 @@
+//! What is noted of a command, and the file in which it waits.
+
+use super::*;
+use crate::args::Cli;
+use clap::{CommandFactory as _, Parser as _};
+use coordinator_reports::friction::PHRASES;
+
+fn event(at_us: u64) -> FrictionEvent {
+    FrictionEvent {
+        at_us,
+        command: "platform run".to_owned(),
+        cause: FrictionCause::ReadHelp,
+    }
+}
+
+#[test]
+fn only_the_name_of_a_command_and_a_cause_are_noted() {
+    use FrictionCause::{InvalidValue, MissingArgument, ReadHelp, UnknownCommand, UnknownFlag};
+    for (line, name, cause) in [
+        ("platform --version", "platform", None),
+        (
+            "platform --token ps --json runs list --help",
+            "platform runs list",
+            Some(ReadHelp),
+        ),
+        ("platform hunter2 ps", "platform", Some(UnknownCommand)),
+        ("platform ps -Z", "platform ps", Some(UnknownFlag)),
+        (
+            "platform run --gpus many train.py",
+            "platform run",
+            Some(InvalidValue),
+        ),
+        (
+            "platform runs show",
+            "platform runs show",
+            Some(MissingArgument),
+        ),
+        (
+            "platform schedule --name list --help",
+            "platform schedule",
+            Some(ReadHelp),
+        ),
+    ] {
+        let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        let kind = Cli::try_parse_from(&arguments).unwrap_err().kind();
+        assert_eq!(
+            (
+                command_name(&Cli::command(), &arguments).as_str(),
+                cause_of_usage(kind)
+            ),
+            (name, cause),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn the_platform_accepts_the_name_of_every_command() {
+    for (command, _) in crate::completion::helps() {
+        let event = FrictionEvent {
+            command,
+            ..event(0)
+        };
+        assert!(event.names_a_command(), "{}", event.command);
+    }
+}
+
+#[test]
+fn every_phrase_that_names_a_cause_is_in_a_message() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut files = Vec::new();
+    for folder in [
+        "cli/src/commands",
+        "cli/src/pack",
+        "coordinator/core/src",
+        "coordinator/src",
+    ] {
+        crate::hints::sources(&root.join(folder), &mut files);
+    }
+    files.push(root.join("cli/src/pack.rs"));
+    let sources: String = files
+        .iter()
+        .map(|file| fs::read_to_string(file).unwrap())
+        .collect();
+    let lost: Vec<_> = PHRASES
+        .iter()
+        .filter(|(phrase, _)| !sources.contains(phrase))
+        .collect();
+    assert!(
+        lost.is_empty(),
+        "messages have changed: update PHRASES for {lost:?}"
+    );
+}
+
+#[test]
+fn the_file_is_bounded_and_a_failed_attempt_is_repeated_only_after_a_pause() {
+    let parent = tempfile::tempdir().unwrap();
+    let (folder, now) = (
+        parent.path().join("home"),
+        SystemTime::UNIX_EPOCH + RETRY_AFTER,
+    );
+    assert_eq!(take(&folder, now), None);
+    let noted: Vec<_> = (0..1_000)
+        .map(event)
+        .take_while(|event| append(&folder, event).is_some())
+        .collect();
+    assert!((300..=600).contains(&noted.len()), "{}", noted.len());
+    assert!(fs::metadata(folder.join(WAITING)).unwrap().len() <= LARGEST_FILE_BYTES);
+
+    let sent = &noted[..noted.len().min(MOST_PER_USER)];
+    assert_eq!(take(&folder, now).unwrap(), sent);
+    append(&folder, &event(7)).unwrap();
+    assert_eq!(take(&folder, now + RETRY_AFTER / 2), None);
+    assert_eq!(take(&folder, now + RETRY_AFTER).unwrap(), sent);
+
+    fs::remove_file(folder.join(SENDING)).unwrap();
+    let mut file = File::options()
+        .append(true)
+        .open(folder.join(WAITING))
+        .unwrap();
+    file.write_all(b"{\"at_us\": \xff").unwrap();
+    assert_eq!(
+        take(&folder, now).unwrap(),
+        [event(7)],
+        "a damaged line is skipped"
+    );
+}
