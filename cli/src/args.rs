@@ -32,6 +32,7 @@ use crate::commands::schedule::ScheduleArgs;
 use crate::commands::secrets::Secrets;
 use crate::commands::serve::{args::Service, launcher::Launcher, up::Up};
 use crate::commands::settings::CheckSettings;
+use crate::commands::sign_on::SignOn;
 use crate::commands::simulate::Simulate;
 use crate::commands::start::Start;
 use crate::commands::sync::Sync;
@@ -192,7 +193,7 @@ pub enum Command {
     Open(Open),
     /// Who the token belongs to and which platform answers
     Whoami,
-    /// Remember a platform and a token, after trying them
+    /// Log in to a platform, by its sign-on provider or with a token
     Login(Login),
     /// Print a link by which people join your team
     Invite(Invite),
@@ -201,6 +202,9 @@ pub enum Command {
     /// Create, list and revoke tokens
     #[command(subcommand)]
     Tokens(Tokens),
+    /// Let people log in through your company's identity provider
+    #[command(subcommand)]
+    SignOn(SignOn),
 
     /// Print the completion script of a shell
     Completion(Completion),

@@ -34,6 +34,7 @@ pub mod schedule;
 pub mod secrets;
 pub mod serve;
 pub mod settings;
+pub mod sign_on;
 pub mod simulate;
 pub mod start;
 pub mod sync;

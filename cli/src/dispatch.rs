@@ -10,7 +10,8 @@ use crate::commands::serve::{
 use crate::commands::{
     Outcome, access, adoption, alerts, approvals, artifacts, audit, budgets, cluster, cost,
     decisions, enter, import, invitation, models, new, nodes, open, pipelines, policy, pools,
-    predict, quotas, run, schedule, secrets, settings, simulate, start, sync, templates, tenants,
+    predict, quotas, run, schedule, secrets, settings, sign_on, simulate, start, sync, templates,
+    tenants,
 };
 use crate::commands::{calendar, friction, help, people};
 use crate::completion;
@@ -90,8 +91,9 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Whoami => ask(access::whoami(&client()?, printer)),
         Command::Login(args) => ask(access::login(global, printer, args)),
         Command::Invite(args) => ask(invitation::create(&client()?, printer, args)),
-        Command::Logout => access::logout(printer),
+        Command::Logout => ask(access::logout(printer)),
         Command::Tokens(verb) => ask(access::tokens(&client()?, printer, verb)),
+        Command::SignOn(verb) => ask(sign_on::run(&client()?, printer, verb)),
 
         Command::Completion(args) => completion::run(printer, &args),
         Command::Reference { http } => completion::print_reference(printer, http),

@@ -276,6 +276,8 @@ fn tables_of_the_platform() {
         created_us: NOW_US - 3_600_000_000,
         expires_us,
         revoked,
+        owner: Some("root@default".to_owned()),
+        last_used_us: (!revoked).then_some(NOW_US - 120_000_000),
     };
     let tokens = vec![
         token("token-3", None, false),

@@ -20,8 +20,10 @@ mod run_tokens;
 mod seal;
 mod secrets;
 mod sessions;
+mod sign_on;
 pub mod storage;
 mod support;
+mod token_uses;
 mod traffic;
 mod visits;
 
@@ -222,11 +224,17 @@ pub async fn start(
     let run_tokens = RunTokens::new(&seal::material(member.as_deref(), folder)?);
     let hub = sessions::Hub::new(run_tokens.clone());
     let traffic = traffic::Traffic::default();
+    let sign_on = Arc::new(sign_on::SignOnClient::new(seal.clone()));
+    let token_uses = token_uses::TokenUses::default();
     let loops = leader::run(
         driver.clone(),
         hub.clone(),
         tracking.clone(),
         traffic.clone(),
+        leader::Access {
+            sign_on: Arc::clone(&sign_on),
+            token_uses: token_uses.clone(),
+        },
         config.lease,
         shutdown.clone(),
     );
@@ -236,6 +244,9 @@ pub async fn start(
         traffic,
         refusals: api::Refusals::default(),
         codes: api::Codes::default(),
+        logins: api::Logins::default(),
+        sign_on,
+        token_uses,
         visits: visits::Visits::default(),
         seal,
         run_tokens,

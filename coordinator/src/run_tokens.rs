@@ -1,10 +1,10 @@
 //! Tokens by which the programs of a run ask the platform, with no more rights than whoever submitted it.
 //!
 //! A token is the run's number and epoch with a keyed hash. Nothing is stored, and every coordinator of a cluster knows it
-//! by the key that they share. It holds while that attempt lives and its user has a token of their own.
+//! by the key that they share. It holds while that attempt lives and its user has access.
 
 use blake3::Hash;
-use coordinator_core::model::{Epoch, MemberPhase, Role, RunId, TenantName, Token, UserName};
+use coordinator_core::model::{Epoch, MemberPhase, Role, RunId, TenantName, UserName};
 use coordinator_core::state::State;
 use platform_proto::agent::Desired;
 
@@ -78,23 +78,11 @@ pub fn speaker(state: &State, run: RunId, epoch: Epoch, now_us: u64) -> Option<S
     if attempt.epoch != epoch || members.all(|member| member.phase == MemberPhase::Ended) {
         return None;
     }
-    let tokens = state.tokens().values();
-    let theirs = tokens.filter(|token| token.user == run.user && token.role.is_a_users());
-    let is_at_home = |token: &Token| token.tenant == *run.users_tenant();
-    // What an administrator's run submits belongs to a tenant of which they are no member. Where that has a user of their
-    // name, it is that one's run, also when all their tokens are revoked.
-    let is_a_members = theirs.clone().any(is_at_home);
-    let speaks = |token: &Token| match is_a_members {
-        true => is_at_home(token),
-        false => token.role == Role::PlatformAdmin,
-    };
-    let roles = theirs
-        .filter(|token| speaks(token) && token.holds(now_us))
-        .map(|one| one.role);
+    let role = state.role_of(&run.user, run.users_tenant(), now_us)?;
     Some(Speaker {
         user: run.user.clone(),
         tenant: run.tenant.clone(),
-        role: roles.max()?.min(Role::Member),
+        role: role.min(Role::Member),
     })
 }
 

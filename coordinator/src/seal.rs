@@ -18,7 +18,7 @@ const CONTEXT: &str = "engineersofai-platform 2026-12-21 values of tenants' secr
 const RECEIPT_CONTEXT: &str = "engineersofai-platform 2026-12-23 receipts of uploads";
 
 /// Closes and opens values, and signs receipts.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Seal {
     values: LessSafeKey,
     /// With its key, which it does not show.

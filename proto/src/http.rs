@@ -24,6 +24,7 @@ mod runs;
 mod schedules;
 mod sessions;
 mod settings;
+mod sign_on;
 mod support;
 mod tracking;
 
@@ -44,6 +45,7 @@ pub use runs::*;
 pub use schedules::*;
 pub use sessions::*;
 pub use settings::*;
+pub use sign_on::*;
 pub use support::*;
 pub use tracking::*;
 

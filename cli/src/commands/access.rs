@@ -1,7 +1,10 @@
 //! Who asks: `whoami`, `login`, `logout`, `tokens`.
 
+mod provider;
+
 use super::Outcome;
 use super::invitation::Link;
+use super::open::opener;
 use crate::client::{Client, escape};
 use crate::config::{self, ClientFile, Endpoint};
 use crate::failure::{Failure, exit, on_path};
@@ -11,17 +14,23 @@ use crate::{parse, terminal};
 use clap::{Args, Subcommand};
 use http::Method;
 use platform_proto::http::{
-    AuthorityView, InvitationAnswer, TokenCreated, TokenList, TokenRequest, TokenView, Whoami,
+    AuthorityView, InvitationAnswer, SIGN_ON_CLI_PREFIX, SignOnOffer, TokenCreated, TokenList,
+    TokenRequest, TokenView, Whoami,
 };
 use platform_transport::{call, connector, joining_config};
 use serde_json::json;
+use std::io::IsTerminal as _;
 
 const LOGIN_EXAMPLES: &str = "\
 Examples:
   platform login 'https://one:7477/#invitation=…'            with the link of an invitation
-  platform login --url http://127.0.0.1:7477                 asks for the token
+  platform login --url http://127.0.0.1:7477                 by the sign-on provider; without one, asks for the token
+  platform login --device                                    on a machine without a browser
   platform login --url https://one:7477,https://two:7477 --authority FINGERPRINT
   platform login --url http://127.0.0.1:7477 --token-file token.txt";
+
+/// Sent in place of a token to the routes that need none.
+const NO_TOKEN: &str = "none";
 
 /// `platform login`.
 #[derive(Debug, Args)]
@@ -37,6 +46,12 @@ pub struct Login {
     /// certified is trusted
     #[arg(long, value_name = "FINGERPRINT")]
     pub authority: Option<String>,
+    /// Sign on in a browser on this machine [default on a terminal, if the platform has a provider]
+    #[arg(long, conflicts_with_all = ["link", "device"])]
+    pub browser: bool,
+    /// Sign on by a code that you confirm in a browser anywhere [default where there is no screen]
+    #[arg(long, conflicts_with = "link")]
+    pub device: bool,
 }
 
 /// `platform tokens`.
@@ -90,18 +105,47 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
         Failure::usage("no --url, and no platform was known here before")
             .hint("platform login --url URL")
     })?;
-    let token = match &global.token {
-        Some(token) => token.clone(),
-        None => terminal::read_secret(printer, "token (from `platform tokens create`)")?,
-    };
-    let mut endpoint: Endpoint = config::endpoint(Some(&url), Some(token.trim()), None)?;
-    endpoint.authority = match args.authority {
-        Some(fingerprint) => Some(fetch_authority(&endpoint.url, &fingerprint).await?),
+    let mut endpoint: Endpoint = config::endpoint(Some(&url), Some(NO_TOKEN), None)?;
+    endpoint.authority = match &args.authority {
+        Some(fingerprint) => Some(fetch_authority(&endpoint.url, fingerprint).await?),
         None => known
             .filter(|file| file.url == endpoint.url)
             .and_then(|file| file.authority),
     };
+    let token = get_token(global, printer, &args, &Client::new(endpoint.clone())?).await?;
+    endpoint.token = config::endpoint(Some(&url), Some(token.trim()), None)?.token;
     remember(printer, endpoint).await
+}
+
+/// The token to log in with: from the provider, a flag, or standard input.
+async fn get_token(
+    global: &Global,
+    printer: &Printer,
+    args: &Login,
+    client: &Client,
+) -> Result<String, Failure> {
+    if !args.browser && !args.device {
+        if let Some(token) = &global.token {
+            return Ok(token.clone());
+        }
+        // Scripts pipe a token in, whether the platform has a provider or not.
+        if !std::io::stdin().is_terminal() || !has_provider(client).await? {
+            return terminal::read_secret(printer, "token (from `platform tokens create`)");
+        }
+    }
+    match args.browser || !args.device && opener().is_some() {
+        true => provider::by_browser(client, printer).await,
+        false => provider::by_device(client, printer).await,
+    }
+}
+
+async fn has_provider(client: &Client) -> Result<bool, Failure> {
+    match client.get::<SignOnOffer>("/v1/sign-on").await {
+        Ok(offer) => Ok(offer.start_url.is_some()),
+        // A coordinator of an earlier version wants a token for every route that it does not know.
+        Err(failure) if failure.body.code == "unauthenticated" => Ok(false),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// A token of their own for a newcomer, and where to use it.
@@ -180,7 +224,18 @@ pub async fn fetch_authority(urls: &str, fingerprint: &str) -> Result<String, Fa
 }
 
 /// `platform logout`.
-pub fn logout(printer: &Printer) -> Outcome {
+pub async fn logout(printer: &Printer) -> Outcome {
+    let known = config::read_client_file(&config::home()?).ok().flatten();
+    // The platform would go on renewing the token of a sign-on. Other tokens may be in use elsewhere.
+    if let Some(file) = known.filter(|file| file.token.starts_with(SIGN_ON_CLI_PREFIX))
+        && let Err(failure) = revoke_own(file).await
+        && failure.body.code != "unauthenticated"
+    {
+        printer.say(&format!(
+            "warning: the token was not revoked: {}",
+            failure.body.message
+        ));
+    }
     let path = config::client_file(&config::home()?);
     match std::fs::remove_file(&path) {
         Ok(()) => printer.note(&format!("forgot the token in {}", path.display())),
@@ -193,6 +248,14 @@ pub fn logout(printer: &Printer) -> Outcome {
         printer.document(&serde_json::json!({}))?;
     }
     Ok(exit::DONE)
+}
+
+async fn revoke_own(file: ClientFile) -> Result<TokenView, Failure> {
+    let client = Client::new(config::endpoint(None, None, Some(file))?)?;
+    let whoami: Whoami = client.get("/v1/whoami").await?;
+    client
+        .delete(&format!("/v1/tokens/{}", escape(&whoami.token)))
+        .await
 }
 
 /// `platform tokens`.

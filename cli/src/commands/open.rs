@@ -35,16 +35,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Open) -> Outcome {
         client.url().split(',').next().unwrap_or_default(),
         code.code
     );
-    let is_opened = !args.print
-        && opener().is_some_and(|program| {
-            let mut opening = Command::new(program);
-            opening
-                .arg(&url)
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null());
-            opening.spawn().is_ok()
-        });
+    let is_opened = !args.print && open_in_browser(&url);
     printer.result(&json!({ "url": url, "ttl_ms": code.ttl_ms }), |_| {
         format!("{url}\n")
     })?;
@@ -56,8 +47,21 @@ pub async fn run(client: &Client, printer: &Printer, args: Open) -> Outcome {
     Ok(exit::DONE)
 }
 
+/// Opens a link in this machine's browser, and says whether there is one.
+pub fn open_in_browser(url: &str) -> bool {
+    opener().is_some_and(|program| {
+        let mut opening = Command::new(program);
+        opening
+            .arg(url)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        opening.spawn().is_ok()
+    })
+}
+
 /// What opens a link here, where there is a screen.
-fn opener() -> Option<&'static str> {
+pub fn opener() -> Option<&'static str> {
     let has = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     if cfg!(target_os = "macos") {
         Some("open")

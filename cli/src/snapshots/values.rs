@@ -383,6 +383,7 @@ pub fn policy() -> PolicyView {
             )]
             .into(),
         ),
+        sign_on: None,
         runs: Some(RunPolicy {
             templates: None,
             time_limit_ms: Some(86_400_000),

@@ -1,7 +1,7 @@
 // What stands around every page: navigation, who is signed in, and the way in.
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
-import { send } from "../lib/api.js";
+import { get, send } from "../lib/api.js";
 import { useRoute } from "../lib/route.js";
 import { switchTheme, useTheme } from "../lib/settings.js";
 import { Asking } from "./ask.js";
@@ -74,11 +74,15 @@ export function Frame({ whoami, leave, children }) {
 export function Login({ enter, error: before }) {
   const [error, setError] = useState(before);
   const [busy, setBusy] = useState(false);
+  // Where a sign-on begins: undefined until the server has answered, null if it has no provider.
+  const [start, setStart] = useState(/** @type {string | null | undefined} */ (undefined));
   const field = useRef(/** @type {HTMLInputElement | null} */ (null));
+  const link = useRef(/** @type {HTMLAnchorElement | null} */ (null));
   useEffect(() => {
     document.title = "Sign in · platform";
-    field.current?.focus();
+    get("sign-on").then((offer) => setStart(offer.start_url ?? null), () => setStart(null));
   }, []);
+  useEffect(() => (start ? link : field).current?.focus(), [start]);
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     setBusy(true);
@@ -89,11 +93,14 @@ export function Login({ enter, error: before }) {
       setBusy(false);
     }
   };
+  if (start === undefined) return null;
   return html`<main class="login">
     <h1 class="brand"><${Mark} />platform</h1>
     <form onSubmit=${submit}>
+      ${start && html`<a class="button main" ref=${link} href="${start}?${new URLSearchParams({ page: location.hash.slice(1) })}">Continue with your company account</a>
+        <p class="hint">or</p>`}
       <input type="password" ref=${field} name="token" aria-label="Access token" placeholder="Access token" autocomplete="current-password" required />
-      <button class="button main" disabled=${busy}>Sign in</button>
+      <button class="button ${start ? "" : "main"}" disabled=${busy}>Sign in</button>
       <${Problem} error=${error} />
     </form>
     <p class="hint"><code>platform open</code> signs you in without a token.</p>

@@ -100,6 +100,18 @@ fn actors(state: &Replicated, asked: &str) -> Vec<String> {
             meant.insert(actor);
         }
     }
+    // The tokens of a person who signs on move with them, and do not name their earlier tenants.
+    for account in state
+        .accounts()
+        .filter(|one| asked.strip_prefix("user:") == Some(one.user.as_str()))
+    {
+        meant.extend(
+            state
+                .tenants()
+                .keys()
+                .map(|tenant| user_actor(&account.user, tenant)),
+        );
+    }
     meant.into_iter().collect()
 }
 

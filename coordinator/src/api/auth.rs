@@ -214,8 +214,10 @@ pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
         });
     }
     app.driver.read(|state| {
-        let token = state.tokens().get(&hash_secret(secret))?;
-        token.holds(now_us).then(|| Identity {
+        let token = state.tokens().get(&hash_secret(secret));
+        let token = token.filter(|token| token.holds(now_us))?;
+        app.token_uses.note(&token.id, now_us);
+        Some(Identity {
             user: token.user.clone(),
             tenant: token.tenant.clone(),
             role: token.role,
@@ -242,14 +244,20 @@ fn run_of(name: &str) -> Option<(RunId, Epoch)> {
 
 /// The role of the token with this id, while it holds.
 pub fn role_of(app: &App, token: &str) -> Option<Role> {
+    rights_of(app, token).map(|(_, role)| role)
+}
+
+/// Tenant and role of the token with this id, while it holds. Those of a sign-on change with its owner's groups.
+fn rights_of(app: &App, token: &str) -> Option<(TenantName, Role)> {
     let now_us = crate::now_us();
     app.driver.read(|state| {
         if let Some((run, epoch)) = run_of(token) {
-            return speaker(state, run, epoch, now_us).map(|speaker| speaker.role);
+            return speaker(state, run, epoch, now_us)
+                .map(|speaker| (speaker.tenant, speaker.role));
         }
         let mut tokens = state.tokens().values();
         let token = tokens.find(|known| known.id == token && known.holds(now_us));
-        token.map(|token| token.role)
+        token.map(|token| (token.tenant.clone(), token.role))
     })
 }
 
@@ -270,13 +278,18 @@ pub fn secret_of<'a>(method: &Method, headers: &'a HeaderMap) -> Option<&'a str>
     if !changes_nothing && !headers.contains_key(CONSOLE_HEADER) {
         return None;
     }
+    cookie_named(headers, SESSION_COOKIE)
+}
+
+/// The value of a cookie, unless it is empty.
+pub fn cookie_named<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str> {
     let cookies = headers.get_all(header::COOKIE).iter();
     let mut cookies = cookies
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(';'));
     let secret = cookies.find_map(|cookie| {
         let (name, value) = cookie.trim().split_once('=')?;
-        (name == SESSION_COOKIE).then_some(value)
+        (name == wanted).then_some(value)
     });
     secret.filter(|secret| !secret.is_empty())
 }
@@ -306,10 +319,14 @@ fn unauthenticated(message: &str) -> ApiError {
         .hint("log in with: platform login --url URL")
 }
 
-/// Returns once the caller's token holds no more: it was revoked, it has expired, or its run has ended.
+/// Returns once the caller's token holds no more: it was revoked, it has expired, its run has ended, or it has lost
+/// rights that it had.
 pub async fn until_token_ends(app: App, identity: Identity) {
     let mut applied = app.driver.watch();
-    while role_of(&app, &identity.token).is_some() {
+    let is_as_before = |(tenant, role): (TenantName, Role)| {
+        role == Role::PlatformAdmin || tenant == identity.tenant && role.includes(identity.role)
+    };
+    while rights_of(&app, &identity.token).is_some_and(is_as_before) {
         tokio::time::sleep(PAUSE).await;
         let _ = tokio::time::timeout(ASK_EVERY, applied.changed()).await;
     }

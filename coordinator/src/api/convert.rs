@@ -10,14 +10,14 @@ use coordinator_core::model::{
     Attempt, DeviceDescription, DeviceGrant, EndKind, IdlePolicy, LedgerRow, MemberEnd,
     MemberPhase, Meter, Node, NodeCondition, OnDisconnect, Policy, PoolName, PoolOrder,
     RetryPolicy, Role, Run, RunId, RunOutcome, RunPhase, ScheduledPrice, StopReason, TagMode,
-    TenantName, Token, WorkloadSpec,
+    TenantName, WorkloadSpec,
 };
 use coordinator_core::policy::{Refusal, quotas};
 use coordinator_core::scheduler;
 use coordinator_core::state::{Preemption, State, run_ledger_rows};
 use platform_proto::http::{
     AttemptView, DeviceView, DisconnectSpec, GrantView, MemberView, NodeView, PolicyView,
-    PreemptedView, QuotaView, RunSpec, RunView, ScheduledPriceView, TagRule, TokenView,
+    PreemptedView, QuotaView, RunSpec, RunView, ScheduledPriceView, SignOnPolicy, TagRule,
 };
 use platform_proto::loader;
 use std::collections::{BTreeMap, BTreeSet};
@@ -550,8 +550,9 @@ pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
 }
 
 /// The policy as clients read it.
-pub fn policy_view(policy: &Policy) -> PolicyView {
+pub fn policy_view(policy: &Policy, sign_on: Option<SignOnPolicy>) -> PolicyView {
     PolicyView {
+        sign_on,
         version: policy.version,
         required_tags: policy
             .required_tags
@@ -681,19 +682,6 @@ pub fn policy_from_http(view: PolicyView, before: &Policy) -> Result<Policy, Api
             .unwrap_or_else(|| before.package_indexes.clone()),
         runs: view.runs.unwrap_or_else(|| before.runs.clone()),
     })
-}
-
-/// A token as clients read it.
-pub fn token_view(token: &Token) -> TokenView {
-    TokenView {
-        id: token.id.clone(),
-        user: token.user.to_string(),
-        tenant: token.tenant.to_string(),
-        role: token.role.as_str().to_owned(),
-        created_us: token.created_us,
-        expires_us: token.expires_us,
-        revoked: token.revoked,
-    }
 }
 
 /// The devices of the pools in which a run may start, those of each make of nodes once: a submit must not

@@ -31,6 +31,7 @@ mod history;
 mod idempotency;
 mod invitations;
 mod lines;
+mod logins;
 mod logs;
 mod media;
 mod missing;
@@ -50,10 +51,12 @@ mod schedules;
 mod secrets;
 mod sessions;
 mod settings;
+mod sign_on;
 mod slow_bodies;
 mod support;
 #[cfg(test)]
 mod tests;
+mod tickets;
 mod tokens;
 mod tracking;
 mod unsent;
@@ -70,6 +73,7 @@ pub use openapi::reference as http_reference;
 pub use passing_on::PassingOn;
 pub use refusals::Refusals;
 pub use sessions::Codes;
+pub use tickets::Logins;
 
 use crate::blobs::Blobs;
 use crate::driver::DriverHandle;
@@ -77,6 +81,8 @@ use crate::member::Member;
 use crate::run_tokens::RunTokens;
 use crate::seal::Seal;
 use crate::sessions::Hub;
+use crate::sign_on::SignOnClient;
+use crate::token_uses::TokenUses;
 use crate::traffic::Traffic;
 use crate::visits::Visits;
 use auth::Identity;
@@ -128,6 +134,12 @@ pub struct Parts {
     pub refusals: Refusals,
     /// Codes that begin sessions of the console.
     pub codes: Codes,
+    /// The client of the sign-on provider.
+    pub sign_on: Arc<SignOnClient>,
+    /// Limits logins through the provider.
+    pub logins: Logins,
+    /// When tokens were last used.
+    pub token_uses: TokenUses,
     /// Lease granted to agents.
     pub lease: Duration,
     /// The process's metrics; absent when the process has no recorder.

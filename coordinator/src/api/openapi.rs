@@ -66,6 +66,15 @@ impl Types<'_> {
         self.schemas.subschema_for::<T>().to_value()
     }
 
+    /// Adds the response that sends a browser on.
+    pub(super) fn redirect(&mut self) {
+        self.respond(
+            "303",
+            "The browser goes on to the address in `Location`.",
+            Value::Null,
+        );
+    }
+
     fn respond(&mut self, status: &str, description: &str, content: Value) {
         let mut response = json!({"description": description});
         if !content.is_null() {

@@ -7,10 +7,11 @@ use super::routing::{Describe, Operation, Routes, routes};
 use super::support::{buddies, calendar, help};
 use super::{
     adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, health,
-    history, invitations, logs, nodes, openapi, passing_on, pipelines, prometheus, runs, schedules,
-    secrets, sessions, settings, tokens, tracking, watch,
+    history, invitations, logins, logs, nodes, openapi, passing_on, pipelines, prometheus, runs,
+    schedules, secrets, sessions, settings, sign_on, tokens, tracking, watch,
 };
 use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
+use platform_proto::http::SIGN_ON_CALLBACK;
 
 /// Operations of users, with a bearer token.
 pub fn with_token() -> Routes {
@@ -171,6 +172,9 @@ pub fn with_token() -> Routes {
         show_policy = GET "/v1/policy", Anyone(Viewer) => settings::policy;
         /// Replace the policy
         set_policy = PUT "/v1/policy", Anyone(PlatformAdmin) => settings::set_policy;
+        /// Set the sign-on provider and the mapping of its groups, or turn sign-on off
+        /// The mapping applies at once to everybody who has signed on.
+        set_sign_on = PUT "/v1/policy/sign-on", Anyone(PlatformAdmin) => sign_on::set;
         /// Try a policy on past submissions
         test_policy = POST "/v1/policy/test", Anyone(PlatformAdmin) => settings::test_policy;
 
@@ -191,6 +195,12 @@ pub fn with_token() -> Routes {
         create_token = POST "/v1/tokens", Anyone(PlatformAdmin) => tokens::create_token;
         /// Revoke an access token
         revoke_token = DELETE "/v1/tokens/{token}", User => tokens::revoke_token;
+        /// List the people who have signed on through the provider
+        list_accounts = GET "/v1/accounts", Anyone(PlatformAdmin) => sign_on::accounts;
+        /// Assign a user name to a person of the provider
+        link_account = POST "/v1/accounts/link", Anyone(PlatformAdmin) => sign_on::link;
+        /// End the tokens of a person who has signed on
+        revoke_account = POST "/v1/accounts/revoke", Anyone(PlatformAdmin) => sign_on::revoke;
         /// Read the audit log
         /// Platform administrators see all entries, others their own.
         read_audit_log = GET "/v1/audit", Anyone(Viewer) => audit::page;
@@ -333,6 +343,17 @@ pub fn with_certificate() -> Routes {
         begin_session = POST "/v1/session", Open => sessions::begin;
         /// End the session of the console
         end_session = DELETE "/v1/session", Open => sessions::end;
+        /// Ask whether people can sign on through a provider
+        show_sign_on = GET "/v1/sign-on", Open => logins::offer;
+        /// Send a browser to the provider, to begin a session of the console
+        start_sign_on = GET logins::START, Open => logins::start;
+        /// Receive a browser that comes back from the provider
+        return_from_sign_on = GET SIGN_ON_CALLBACK, Open => logins::callback;
+        /// Begin the login of a program, by a browser or a device code
+        /// With `port`, the browser comes to `http://127.0.0.1:PORT/sign-on` when the person has logged in.
+        begin_login = POST "/v1/sign-on/logins", Open => logins::begin;
+        /// Complete the login of a program, and get an access token
+        complete_login = POST "/v1/sign-on/tokens", Open => logins::complete;
 
         "Cluster":
         /// Read the certificate of the cluster's certificate authority

@@ -1,5 +1,6 @@
 //! The console's pages, from the program itself: no other host is asked for anything.
 
+use super::error::ApiError;
 use super::media::media_type;
 use axum::Router;
 use axum::extract::Path;
@@ -66,6 +67,31 @@ pub fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
             "/console/{*path}",
             get(async |Path(path): Path<String>, headers: HeaderMap| file(&path, &headers)),
         )
+}
+
+/// The page for a browser whose login through the provider has failed.
+pub fn failed_login(error: &ApiError) -> Response {
+    let text = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;");
+    let page = format!(
+        r#"<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Sign in · platform</title>
+<link rel="icon" href="/console/icon.svg">
+<script src="/console/theme.js"></script>
+<link rel="stylesheet" href="/console/styles/base.css">
+<link rel="stylesheet" href="/console/styles/parts.css">
+<main class="login">
+<h1 class="brand">You are not signed in</h1>
+<div class="message error" role="alert"><div><p>{}</p><p class="muted">{}</p></div></div>
+<a class="button" href="/">Back</a>
+</main>
+"#,
+        text(&error.body.message),
+        text(error.body.hint.as_deref().unwrap_or_default()),
+    );
+    (error.status, headers("index.html", "no-store"), page).into_response()
 }
 
 fn headers(path: &str, caching: &'static str) -> [(HeaderName, &'static str); 5] {

@@ -15,11 +15,15 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 use coordinator_core::model::Role;
+use coordinator_core::state::Command;
+use coordinator_core::state::commands::RevokeToken;
 use platform_proto::http::{SESSION_COOKIE, SessionCode, SessionRequest, Whoami};
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+/// Prefix of the tokens that the console gets by signing on. Only the browser has them, so signing out revokes them.
+pub const CONSOLE_PREFIX: &str = "plt_web_";
 /// Long enough for a browser to open.
 const CODE_TTL: Duration = Duration::from_secs(60);
 
@@ -58,7 +62,8 @@ impl<T: Answer> Answer for WithCookie<T> {
     }
 }
 
-fn cookie(app: &App, value: &str, rest: &str) -> Result<HeaderValue, ApiError> {
+/// The cookie of a session.
+pub fn cookie(app: &App, value: &str, rest: &str) -> Result<HeaderValue, ApiError> {
     // Coordinators of a cluster answer by TLS alone.
     let secure = if app.member.is_some() { "; Secure" } else { "" };
     let text = format!("{SESSION_COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{rest}");
@@ -98,7 +103,17 @@ pub async fn begin(
 }
 
 /// DELETE /v1/session.
-pub async fn end(State(app): State<App>) -> Result<WithCookie<()>, ApiError> {
+pub async fn end(
+    State(app): State<App>,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<WithCookie<()>, ApiError> {
+    let secret = secret_of(&method, &headers).filter(|secret| secret.starts_with(CONSOLE_PREFIX));
+    if let Some(identity) = secret.and_then(|secret| identify(&app, secret, crate::now_us())) {
+        let id = identity.token.clone();
+        app.propose(&identity, None, Command::RevokeToken(RevokeToken { id }))
+            .await?;
+    }
     Ok(WithCookie(cookie(&app, "", "; Max-Age=0")?, ()))
 }
 

@@ -338,7 +338,7 @@ pub async fn set_pool(
 pub async fn policy(State(app): State<App>) -> Json<PolicyView> {
     Json(
         app.driver
-            .read(|state| convert::policy_view(state.policy())),
+            .read(|state| convert::policy_view(state.policy(), super::sign_on::policy(state))),
     )
 }
 
@@ -349,6 +349,14 @@ pub async fn set_policy(
     Json(request): Json<PolicyView>,
 ) -> Result<Json<PolicyView>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
+    let sign_on = app.driver.read(|state| {
+        let is_current = request.version == state.policy().version;
+        is_current.then(|| super::sign_on::policy(state))
+    });
+    if request.sign_on.is_some() && sign_on.is_some_and(|now| now != request.sign_on) {
+        return Err(ApiError::invalid("this request cannot change sign_on")
+            .hint("use PUT /v1/policy/sign-on, or: platform sign-on set"));
+    }
     let policy_asked = app
         .driver
         .read(|state| convert::policy_from_http(request, state.policy()))?;

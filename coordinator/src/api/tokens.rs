@@ -2,18 +2,32 @@
 
 use super::App;
 use super::auth::{Call, Identity};
-use super::convert;
 use super::error::ApiError;
 use super::idempotency::IdempotencyKey;
 use crate::secrets::{hash_secret, token_id, token_secret};
 use axum::Json;
 use axum::extract::Path;
 use coordinator_core::model::{DEPLOYMENTS_LEVEL, Role, TenantName, Token, UserName};
-use coordinator_core::state::{Command, commands};
+use coordinator_core::state::{Command, State, commands};
 use platform_proto::http::{TokenCreated, TokenList, TokenRequest, TokenView};
 
 /// How long access tokens hold unless somebody says otherwise.
 const DEFAULT_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
+
+fn view(app: &App, state: &State, token: &Token) -> TokenView {
+    let creator = token.created_by.as_deref();
+    TokenView {
+        id: token.id.clone(),
+        user: token.user.to_string(),
+        tenant: token.tenant.to_string(),
+        role: token.role.as_str().to_owned(),
+        created_us: token.created_us,
+        expires_us: token.expires_us,
+        revoked: token.revoked,
+        owner: creator.map(|actor| actor.trim_start_matches("user:").to_owned()),
+        last_used_us: app.token_uses.last_us(state, &token.id),
+    }
+}
 
 /// GET /v1/tokens. Platform administrators see all tokens, others their own.
 pub async fn tokens(Call { app, identity }: Call) -> Json<TokenList> {
@@ -23,7 +37,7 @@ pub async fn tokens(Call { app, identity }: Call) -> Json<TokenList> {
             .tokens()
             .values()
             .filter(|token| all || identity.owns(&token.user, &token.tenant))
-            .map(convert::token_view)
+            .map(|token| view(&app, state, token))
             .collect()
     });
     tokens.sort_by(|a, b| {
@@ -98,13 +112,14 @@ pub async fn issue(
     Ok(Json(TokenCreated { token, secret }))
 }
 
-fn find_token(app: &App, id: &str) -> Result<TokenView, ApiError> {
+/// The token with this id.
+pub fn find_token(app: &App, id: &str) -> Result<TokenView, ApiError> {
     app.driver.read(|state| {
         state
             .tokens()
             .values()
             .find(|token| token.id == id)
-            .map(convert::token_view)
+            .map(|token| view(app, state, token))
             .ok_or_else(|| {
                 ApiError::not_found(format!("token {id:?} does not exist"))
                     .hint("see the tokens with: platform tokens list")

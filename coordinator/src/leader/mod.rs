@@ -15,6 +15,7 @@ pub mod leases;
 mod measures;
 pub mod membership;
 mod planner;
+mod renewals;
 mod rollouts;
 mod rules;
 mod schedules;
@@ -23,17 +24,28 @@ mod support;
 
 use crate::driver::DriverHandle;
 use crate::sessions::Hub;
+use crate::sign_on::SignOnClient;
+use crate::token_uses::TokenUses;
 use crate::traffic::Traffic;
 use coordinator_core::model::LEADER;
 use coordinator_tracking::Tracking;
 use futures::FutureExt as _;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// A new leader asks so often whether it may begin.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(5);
+
+/// What the leader needs to look after access tokens.
+pub struct Access {
+    /// Renews the tokens of people who have signed on.
+    pub sign_on: Arc<SignOnClient>,
+    /// Last uses that are not in the log yet.
+    pub token_uses: TokenUses,
+}
 
 /// Leads whenever this coordinator is the leader, until `shutdown`. Each term begins anew: nothing that
 /// an earlier one believed of agents holds.
@@ -42,6 +54,7 @@ pub async fn run(
     hub: Hub,
     tracking: Tracking,
     traffic: Traffic,
+    access: Access,
     lease: Duration,
     shutdown: CancellationToken,
 ) {
@@ -50,7 +63,7 @@ pub async fn run(
         let term = *led_term.borrow_and_update();
         if term.is_some() && leads(&driver).await {
             let ends = shutdown.child_token();
-            let mut loops = start(&driver, &hub, &tracking, &traffic, lease, &ends);
+            let mut loops = start(&driver, &hub, &tracking, &traffic, &access, lease, &ends);
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 _ = led_term.changed() => {}
@@ -84,6 +97,7 @@ fn start(
     hub: &Hub,
     tracking: &Tracking,
     traffic: &Traffic,
+    access: &Access,
     lease: Duration,
     shutdown: &CancellationToken,
 ) -> JoinSet<()> {
@@ -103,6 +117,14 @@ fn start(
     }));
     loops.spawn(until(shutdown.clone(), membership::run(driver.clone())));
     loops.spawn(until(shutdown.clone(), rules::run(driver.clone())));
+    loops.spawn(until(
+        shutdown.clone(),
+        renewals::run(driver.clone(), Arc::clone(&access.sign_on)),
+    ));
+    loops.spawn(until(
+        shutdown.clone(),
+        access.token_uses.clone().store(driver.clone()),
+    ));
     loops.spawn(until(
         shutdown.clone(),
         exporter::run(driver.clone(), tracking.clone()),

@@ -292,6 +292,10 @@ pub struct PolicyView {
     /// request: as before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package_indexes: Option<BTreeMap<String, String>>,
+    /// The sign-on provider and the mapping of its groups, if there is one. `PUT /v1/policy/sign-on` changes it; other
+    /// requests leave it out or repeat it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign_on: Option<super::SignOnPolicy>,
     /// Defaults of runs. Absent in a request: as before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunPolicy>,
@@ -499,6 +503,13 @@ pub struct TokenView {
     pub expires_us: Option<u64>,
     /// Whether it was revoked.
     pub revoked: bool,
+    /// Who is responsible for it: the user who created it, as `USER@TENANT`. Absent for tokens from a sign-on, which
+    /// belong to their user, and for those of the platform itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// When it was last used. After a restart of the coordinator it can be up to an hour too early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_used_us: Option<u64>,
 }
 
 /// Access tokens that the caller may see.

@@ -313,6 +313,7 @@ mod tests {
             fault_responses: None,
             default_image: None,
             package_indexes: None,
+            sign_on: None,
             runs: None,
         }
     }

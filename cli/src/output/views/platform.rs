@@ -241,6 +241,10 @@ pub fn policy(policy: &PolicyView) -> String {
         ("time limit", default_time_limit(policy)),
         ("templates", templates(policy)),
         ("packages", package_indexes(policy)),
+        (
+            "sign-on",
+            super::sign_on::in_policy(policy.sign_on.as_ref()),
+        ),
         ("idle GPUs", idle_policy(policy)),
         ("deployments", serving_policy(policy)),
         ("faults", faults::responses(policy)),
@@ -503,12 +507,17 @@ pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
                 state.to_owned(),
                 ago(token.created_us, now_us),
                 token.expires_us.map_or_else(|| "never".to_owned(), moment),
+                plain(token.owner.as_deref().unwrap_or(&token.user)),
+                token
+                    .last_used_us
+                    .map(|used_us| ago(used_us, now_us))
+                    .unwrap_or_default(),
             ]
         })
         .collect();
     table(
         &[
-            "token", "user", "tenant", "role", "state", "created", "expires",
+            "token", "user", "tenant", "role", "state", "created", "expires", "owner", "last use",
         ],
         rows,
         paint,

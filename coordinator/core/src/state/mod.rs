@@ -43,6 +43,7 @@ mod runs;
 mod schedules;
 mod secrets;
 mod settings;
+mod sign_on;
 mod supposed;
 mod tenants;
 mod timers;
@@ -135,6 +136,12 @@ pub struct State {
     notifications: Notifications,
     /// Tokens by the hash of their secret.
     tokens: BTreeMap<String, Token>,
+    /// When each token was last used, by its id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    token_uses: BTreeMap<String, u64>,
+    /// The sign-on provider, and the people who have signed on.
+    #[serde(default, skip_serializing_if = "sign_on::Directory::is_empty")]
+    directory: sign_on::Directory,
     /// Sealed secrets of tenants.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     secrets: secrets::Secrets,
@@ -197,6 +204,8 @@ impl Default for State {
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
+            token_uses: BTreeMap::new(),
+            directory: sign_on::Directory::default(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),
@@ -402,6 +411,8 @@ impl State {
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
+            token_uses: BTreeMap::new(),
+            directory: sign_on::Directory::default(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),

@@ -5,8 +5,8 @@
 
 use super::State;
 use crate::model::{
-    Due, LEADER, MOST_DUE, ModelName, Overlap, Role, RunId, RunOutcome, RunPhase, Schedule,
-    ScheduleName, TenantName, UserName,
+    Due, LEADER, MOST_DUE, ModelName, Overlap, PEOPLE_LEVEL, Role, RunId, RunOutcome, RunPhase,
+    Schedule, ScheduleName, TenantName, UserName,
 };
 use crate::policy::{Refusal, RefusalKind};
 use serde::{Deserialize, Serialize};
@@ -105,19 +105,15 @@ impl State {
 
     /// The role with which a schedule's owner may submit at this time, or why they may not.
     pub fn owners_role(&self, schedule: &Schedule, now_us: u64) -> Result<Role, String> {
-        let tokens = self.tokens.values().filter(|token| {
-            let is_owners = token.user == schedule.owner && token.tenant == schedule.owners_tenant;
-            is_owners && token.holds(now_us)
-        });
+        let (owner, home) = (&schedule.owner, &schedule.owners_tenant);
         let needed = match schedule.spec.tenant.as_ref() {
-            Some(tenant) if *tenant != schedule.owners_tenant => Role::PlatformAdmin,
+            Some(tenant) if tenant != home => Role::PlatformAdmin,
             _ => Role::Member,
         };
-        let roles = tokens
-            .map(|token| token.role)
-            .filter(|role| role.includes(needed));
-        roles
-            .max()
+        // By earlier rules a platform administrator of another tenant did not count as the owner.
+        let counts = self.rules() >= PEOPLE_LEVEL || self.has_user(owner, home);
+        self.role_of(owner, home, now_us)
+            .filter(|role| counts && role.includes(needed))
             .ok_or_else(|| format!("its owner {} has no access any more", schedule.owner))
     }
 

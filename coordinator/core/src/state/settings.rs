@@ -208,6 +208,7 @@ impl State {
 
     pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> Outcome {
         self.surroundings(&token.tenant)?;
+        self.check_token_of_account(token)?;
         if self.tokens.contains_key(hash) || self.tokens.values().any(|known| known.id == token.id)
         {
             return Err(Refusal::new(
@@ -242,6 +243,11 @@ impl State {
         };
         let is_taken =
             |known: &Token| known.user == token.user && known.tenant == invitation.tenant;
+        if self.directory.has_name(&token.user) {
+            let taken = format!("{} signs on through the provider", token.user);
+            return Err(Refusal::new(RefusalKind::Conflict, taken)
+                .hint("choose another name with --user; if it is you: platform login"));
+        }
         if self.tokens.values().any(is_taken) {
             let taken = format!("{} has a user {} already", invitation.tenant, token.user);
             return Err(Refusal::new(RefusalKind::Conflict, taken).hint(

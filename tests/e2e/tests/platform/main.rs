@@ -47,6 +47,7 @@ mod sdk;
 mod secrets;
 mod services;
 mod sharing;
+mod sign_on;
 mod support;
 mod templates;
 mod topology;

@@ -33,6 +33,7 @@ const NEEDS: &[&str] = &[
     "package",
     "packages",
     "postgresql",
+    "provider",
     "systemd",
     "templates",
     "three-machines",

@@ -18,6 +18,7 @@ mod reports;
 mod runs;
 mod schedules;
 mod settings;
+mod sign_on;
 mod starts;
 mod support;
 mod tenants;
@@ -36,6 +37,7 @@ pub use reports::*;
 pub use runs::*;
 pub use schedules::*;
 pub use settings::*;
+pub use sign_on::*;
 pub use starts::*;
 pub use support::*;
 pub use tenants::*;
@@ -168,6 +170,12 @@ commands! {
     RevokeToken(RevokeToken) = "token.revoke",
     AcceptInvitation(AcceptInvitation) = "invitation.accept",
     NoteLogin(NoteLogin) = "user.login",
+    NoteTokenUses(NoteTokenUses) = "token.use",
+    SetSignOn(SetSignOn) = "sign-on.set",
+    SignOn(SignOn) = "sign-on.login",
+    RenewAccount(RenewAccount) = "sign-on.renew",
+    EndAccess(EndAccess) = "sign-on.end",
+    LinkAccount(LinkAccount) = "sign-on.link",
     FoundCluster(FoundCluster) = "cluster.found",
     CreateJoinToken(CreateJoinToken) = "cluster.token",
     Join(Join) = "cluster.join",

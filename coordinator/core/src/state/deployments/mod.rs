@@ -180,6 +180,8 @@ impl State {
             .values()
             .find(|known| known.id == token)
             .cloned();
+        // A person who signs on may have changed tenant since they asked, and their name alone identifies them.
+        let has_account = self.account(&said.by).is_ok();
         let release = self.release_mut(model, version)?;
         let asker = release.asker();
         let name = format!("{model} v{version}");
@@ -221,7 +223,7 @@ impl State {
             let maker = token.created_by.as_deref();
             maker.is_some_and(|maker| may_be_one(maker, &asker))
         });
-        let is_the_asker = if names_tenant(actor) {
+        let is_the_asker = if names_tenant(actor) && !has_account {
             may_be_one(actor, &asker)
         } else {
             said.by == release.by

@@ -30,6 +30,7 @@ mod runtimes;
 mod schedules;
 mod secrets;
 mod settings;
+mod sign_on;
 mod sums;
 mod tenants;
 mod timers;

@@ -1,0 +1,185 @@
+//! Verifies an ID token, and reads a person from the claims of different providers.
+
+use crate::Registration;
+use crate::SignOnError::{self, Invalid};
+use openidconnect::core::{
+    CoreGenderClaim, CoreIdTokenVerifier, CoreJsonWebKeySet, CoreJweContentEncryptionAlgorithm,
+    CoreJwsSigningAlgorithm,
+};
+use openidconnect::{AdditionalClaims, ClientId, IdToken, IssuerUrl, Nonce};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+
+/// The groups of a person are written to the coordinators' log at every renewal.
+const MOST_GROUPS: usize = 1_000;
+
+/// Who the provider says somebody is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Person {
+    /// The provider's permanent id of the person.
+    pub subject: String,
+    /// A user name: lower case, without a domain. People can often choose it, so it proves nothing.
+    pub suggested_name: String,
+    /// E-mail address, unless the provider says that it is not verified.
+    pub email: Option<String>,
+    /// Full name.
+    pub name: Option<String>,
+    /// Groups.
+    pub groups: BTreeSet<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct OtherClaims {
+    #[serde(flatten)]
+    all: Map<String, Value>,
+}
+
+impl AdditionalClaims for OtherClaims {}
+
+type Signed = IdToken<
+    OtherClaims,
+    CoreGenderClaim,
+    CoreJweContentEncryptionAlgorithm,
+    CoreJwsSigningAlgorithm,
+>;
+
+/// The claims of an ID token whose signature, issuer, audience and expiry are right, and its nonce if one was sent.
+pub(crate) fn verify(
+    registration: &Registration,
+    keys: Value,
+    id_token: &str,
+    nonce: Option<&str>,
+) -> Result<Value, SignOnError> {
+    let invalid = |error: &dyn std::fmt::Display| {
+        Invalid(format!("the provider's ID token is not valid: {error}"))
+    };
+    let keys: CoreJsonWebKeySet = serde_json::from_value(keys).map_err(|error| invalid(&error))?;
+    let issuer = IssuerUrl::new(registration.issuer.clone()).map_err(|error| invalid(&error))?;
+    let client = ClientId::new(registration.client_id.clone());
+    // A verifier without the client secret accepts only signatures by the provider's public keys, never `none` or HMAC.
+    let verifier = CoreIdTokenVerifier::new_public_client(client, issuer, keys).allow_any_alg();
+    let signed: Signed = id_token.parse().map_err(|error| invalid(&error))?;
+    let check_nonce = |found: Option<&Nonce>| match nonce {
+        Some(sent) if found.is_none_or(|found| found.secret() != sent) => {
+            Err("it belongs to another login".to_owned())
+        }
+        _ => Ok(()),
+    };
+    let claims = signed.claims(&verifier, check_nonce);
+    serde_json::to_value(claims.map_err(|error| invalid(&error))?).map_err(|error| invalid(&error))
+}
+
+/// A claim by its name, or else by a path with dots, such as `realm_access.roles`.
+pub(crate) fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    let nested = || {
+        name.split('.')
+            .try_fold(claims, |outer, key| outer.get(key))
+    };
+    claims.get(name).or_else(nested)
+}
+
+pub(crate) fn person(registration: &Registration, claims: &Value) -> Result<Person, SignOnError> {
+    let text = |name: &str| {
+        let text = claim(claims, name)?.as_str()?;
+        let is_plain = (1..=255).contains(&text.len()) && !text.chars().any(char::is_control);
+        is_plain.then(|| text.to_owned())
+    };
+    let groups_claim = &registration.groups_claim;
+    let groups: BTreeSet<String> = match claim(claims, groups_claim) {
+        // Providers leave the claim out for a person in no group, and some write a single group without a list.
+        None | Some(Value::Null) => BTreeSet::new(),
+        Some(Value::String(group)) => BTreeSet::from([group.clone()]),
+        Some(Value::Array(groups)) if groups.len() <= MOST_GROUPS => {
+            let names = groups.iter().filter_map(Value::as_str);
+            names.map(str::to_owned).collect()
+        }
+        Some(_) => {
+            return Err(Invalid(format!(
+                "the provider's claim {groups_claim:?} is not a list of up to {MOST_GROUPS} groups"
+            )));
+        }
+    };
+    let login = text(&registration.user_claim).or_else(|| text("email"));
+    let login = login.unwrap_or_default().to_lowercase();
+    let is_unverified = claims["email_verified"] == false || claims["email_verified"] == "false";
+    Ok(Person {
+        subject: text("sub").ok_or_else(|| Invalid("the provider names no subject".to_owned()))?,
+        suggested_name: login.split('@').next().unwrap_or_default().to_owned(),
+        email: text("email").filter(|_| !is_unverified),
+        name: text("name"),
+        groups,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+    use serde_json::json;
+
+    fn registration(groups_claim: &str) -> Registration {
+        Registration {
+            issuer: "https://id.example".to_owned(),
+            client_id: "platform".to_owned(),
+            client_secret: None,
+            redirect_url: String::new(),
+            scopes: Vec::new(),
+            prompt: String::new(),
+            user_claim: "preferred_username".to_owned(),
+            groups_claim: groups_claim.to_owned(),
+        }
+    }
+
+    #[test]
+    fn groups_are_read_as_providers_write_them() {
+        let claims = json!({
+            "sub": "1", "groups": ["a", "b"], "one": "a", "realm_access": {"roles": ["c"]},
+            "https://example.com/groups": ["d"], "many": vec!["x"; MOST_GROUPS + 1], "odd": 7,
+        });
+        let groups = |name| {
+            let groups = person(&registration(name), &claims).ok()?.groups;
+            Some(Vec::from_iter(groups).join(" "))
+        };
+        for (name, expected) in [
+            ("groups", Some("a b")),
+            ("one", Some("a")),
+            ("realm_access.roles", Some("c")),
+            ("https://example.com/groups", Some("d")),
+            ("absent", Some("")),
+            ("many", None),
+            ("odd", None),
+        ] {
+            assert_eq!(groups(name).as_deref(), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_name_comes_from_the_login_or_the_address_and_an_unverified_address_is_dropped() {
+        let read = |claims| person(&registration("groups"), &claims).unwrap();
+        let ana = read(
+            json!({"sub": "1", "preferred_username": "Ana.Li@corp.example", "email": "a@corp.example"}),
+        );
+        assert_eq!(ana.suggested_name, "ana.li");
+        assert_eq!(ana.email.as_deref(), Some("a@corp.example"));
+        let bob = read(json!({"sub": "2", "email": "bob@corp.example", "email_verified": false}));
+        assert_eq!((bob.suggested_name.as_str(), bob.email), ("bob", None));
+    }
+
+    #[test]
+    fn an_id_token_that_no_key_of_the_provider_has_signed_is_refused() {
+        let part = |value: Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
+        let claims = part(json!({
+            "iss": "https://id.example", "aud": "platform", "sub": "1", "iat": 1, "exp": 99_999_999_999_u64,
+        }));
+        for algorithm in ["none", "HS256", "RS256"] {
+            let token = format!("{}.{claims}.AAAA", part(json!({"alg": algorithm})));
+            let refused = verify(&registration("groups"), json!({"keys": []}), &token, None);
+            let message = refused.unwrap_err().to_string();
+            assert!(
+                message.contains("Signature verification failed"),
+                "{algorithm}: {message}"
+            );
+        }
+    }
+}

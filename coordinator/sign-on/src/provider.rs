@@ -1,0 +1,369 @@
+//! The conversations with the provider: discovery, the two ways to log in, and refresh.
+
+use crate::Registration;
+use crate::SignOnError::{self, Invalid, Refused};
+use crate::claims::{self, Person};
+use crate::requests::{Requests, endpoint};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use openidconnect::url::{Url, form_urlencoded};
+use openidconnect::{Nonce, PkceCodeChallenge};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// How long the provider's description of itself is reused.
+const DISCOVERY_LIFE: Duration = Duration::from_secs(300);
+/// Scopes that give what the platform needs. Some providers refuse a login that names one which they do not know.
+const USEFUL_SCOPES: [&str; 4] = ["profile", "email", "groups", "offline_access"];
+
+/// The provider's description of itself.
+#[derive(Deserialize)]
+struct Discovery {
+    issuer: String,
+    authorization_endpoint: String,
+    token_endpoint: String,
+    jwks_uri: String,
+    userinfo_endpoint: Option<String>,
+    device_authorization_endpoint: Option<String>,
+    scopes_supported: Option<Vec<String>>,
+    #[serde(default)]
+    token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+/// What ties the provider's answer to one login in a browser.
+#[derive(Serialize, Deserialize)]
+pub struct CodeSecrets {
+    nonce: String,
+    verifier: String,
+}
+
+/// A login that the person confirms on another device.
+pub struct DeviceLogin {
+    /// The secret with which to poll.
+    pub device_code: String,
+    /// The code that the person types or compares.
+    pub user_code: String,
+    /// The page that the person opens.
+    pub url: String,
+    /// Seconds between two polls.
+    pub interval_s: u64,
+    /// Seconds until the codes expire.
+    pub life_s: u64,
+}
+
+/// A completed login.
+pub struct Grant {
+    /// Who has logged in.
+    pub person: Person,
+    /// With it the provider can be asked about the person later.
+    pub refresh_token: Option<String>,
+}
+
+/// The state of a device login.
+pub enum DevicePoll {
+    /// The person has not answered yet.
+    Pending,
+    /// The same, and the provider wants to be asked less often.
+    SlowDown,
+    /// The person has logged in.
+    Done(Grant),
+}
+
+/// The result of a refresh.
+pub struct Refreshed {
+    /// What the provider says about the person now.
+    pub person: Result<Person, SignOnError>,
+    /// A refresh token that replaces the old one. Store it even if `person` is an error: the old one may be used up.
+    pub refresh_token: Option<String>,
+}
+
+/// Talks to the provider that a [`Registration`] names.
+#[derive(Default)]
+pub struct Provider {
+    requests: Requests,
+    discovered: Mutex<Option<(Instant, Arc<Discovery>)>>,
+}
+
+fn text(answer: &Value, name: &str) -> Option<String> {
+    answer[name].as_str().map(str::to_owned)
+}
+
+fn required(answer: &Value, name: &str) -> Result<String, SignOnError> {
+    text(answer, name).ok_or_else(|| Invalid(format!("the provider's answer has no {name}")))
+}
+
+fn scope(registration: &Registration) -> String {
+    let others = registration.scopes.iter().map(String::as_str);
+    let others = others.filter(|scope| *scope != "openid");
+    Vec::from_iter(["openid"].into_iter().chain(others)).join(" ")
+}
+
+impl Provider {
+    /// Checks that a provider answers at this issuer URL, and returns the useful scopes that it offers.
+    pub async fn probe(&self, issuer: &str) -> Result<Vec<String>, SignOnError> {
+        let discovery = self.discover(issuer).await?;
+        let offered = discovery.scopes_supported.as_ref();
+        let useful = USEFUL_SCOPES.into_iter().map(str::to_owned);
+        Ok(useful
+            .filter(|scope| offered.is_none_or(|offered| offered.contains(scope)))
+            .collect())
+    }
+
+    async fn discover(&self, issuer: &str) -> Result<Arc<Discovery>, SignOnError> {
+        let base = issuer.trim_end_matches('/');
+        let url = endpoint(issuer, &format!("{base}/.well-known/openid-configuration"))?;
+        let document = self.requests.send(&url, None, None).await?;
+        let discovery: Discovery = serde_json::from_value(document)
+            .map_err(|error| Invalid(format!("{url} describes no OpenID provider: {error}")))?;
+        if discovery.issuer != issuer {
+            return Err(Invalid(format!(
+                "the provider at {issuer} calls itself {:?}",
+                discovery.issuer
+            )));
+        }
+        let discovery = Arc::new(discovery);
+        let mut discovered = self
+            .discovered
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *discovered = Some((Instant::now(), Arc::clone(&discovery)));
+        Ok(discovery)
+    }
+
+    async fn discovery(&self, issuer: &str) -> Result<Arc<Discovery>, SignOnError> {
+        let known = self
+            .discovered
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        match known {
+            Some((at, known)) if known.issuer == issuer && at.elapsed() < DISCOVERY_LIFE => {
+                Ok(known)
+            }
+            _ => self.discover(issuer).await,
+        }
+    }
+
+    /// Posts a form as the platform's client.
+    async fn post(
+        &self,
+        registration: &Registration,
+        discovery: &Discovery,
+        url: &str,
+        fields: &[(&str, &str)],
+    ) -> Result<Value, SignOnError> {
+        let url = endpoint(&registration.issuer, url)?;
+        let methods = &discovery.token_endpoint_auth_methods_supported;
+        let takes_basic =
+            methods.is_empty() || methods.iter().any(|one| one == "client_secret_basic");
+        let (id, mut fields) = (registration.client_id.as_str(), fields.to_vec());
+        fields.push(("client_id", id));
+        let mut authorization = None;
+        match &registration.client_secret {
+            Some(secret) if takes_basic => {
+                // RFC 6749, section 2.3.1: both are form-encoded first.
+                let encoded = |text: &str| {
+                    String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()))
+                };
+                let login = format!("{}:{}", encoded(id), encoded(secret));
+                authorization = Some(format!("Basic {}", BASE64_STANDARD.encode(login)));
+            }
+            Some(secret) => fields.push(("client_secret", secret)),
+            None => {}
+        }
+        let form = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(fields)
+            .finish();
+        self.requests.send(&url, authorization, Some(form)).await
+    }
+
+    /// Asks the token endpoint.
+    async fn tokens(
+        &self,
+        registration: &Registration,
+        fields: &[(&str, &str)],
+    ) -> Result<Value, SignOnError> {
+        let discovery = self.discovery(&registration.issuer).await?;
+        self.post(registration, &discovery, &discovery.token_endpoint, fields)
+            .await
+    }
+
+    /// The person of an answer of the token endpoint. Only a refresh, where `subject` is known, may lack the ID token.
+    async fn person(
+        &self,
+        registration: &Registration,
+        tokens: &Value,
+        nonce: Option<&str>,
+        subject: Option<&str>,
+    ) -> Result<Person, SignOnError> {
+        let issuer = &registration.issuer;
+        let discovery = self.discovery(issuer).await?;
+        let mut claims = match subject {
+            Some(subject) if tokens["id_token"].is_null() => serde_json::json!({ "sub": subject }),
+            _ => {
+                // The keys are fetched each time, so that their rotation needs no handling.
+                let url = endpoint(issuer, &discovery.jwks_uri)?;
+                let keys = self.requests.send(&url, None, None).await?;
+                claims::verify(registration, keys, &required(tokens, "id_token")?, nonce)?
+            }
+        };
+        let another = || Invalid("the provider has answered about another person".to_owned());
+        if subject.is_some_and(|subject| claims["sub"] != subject) {
+            return Err(another());
+        }
+        // Many providers put only the subject into the ID token.
+        let wanted = [&registration.groups_claim, &registration.user_claim];
+        let is_complete = wanted
+            .iter()
+            .all(|name| claims::claim(&claims, name).is_some());
+        if let Some(url) = discovery
+            .userinfo_endpoint
+            .as_ref()
+            .filter(|_| !is_complete)
+        {
+            let bearer = format!("Bearer {}", required(tokens, "access_token")?);
+            let url = endpoint(issuer, url)?;
+            let more = self.requests.send(&url, Some(bearer), None).await?;
+            if more["sub"] != claims["sub"] {
+                return Err(another());
+            }
+            for (name, value) in more.as_object().into_iter().flatten() {
+                if claims.get(name).is_none() {
+                    claims[name] = value.clone();
+                }
+            }
+        }
+        claims::person(registration, &claims)
+    }
+
+    async fn grant(
+        &self,
+        registration: &Registration,
+        tokens: &Value,
+        nonce: Option<&str>,
+    ) -> Result<Grant, SignOnError> {
+        Ok(Grant {
+            person: self.person(registration, tokens, nonce, None).await?,
+            refresh_token: text(tokens, "refresh_token"),
+        })
+    }
+
+    /// Begins a login in a browser. Returns the provider's page, and what [`Self::redeem`] needs.
+    pub async fn begin(
+        &self,
+        registration: &Registration,
+        state: &str,
+    ) -> Result<(String, CodeSecrets), SignOnError> {
+        let discovery = self.discovery(&registration.issuer).await?;
+        let mut url: Url = endpoint(&registration.issuer, &discovery.authorization_endpoint)?;
+        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+        let secrets = CodeSecrets {
+            nonce: Nonce::new_random().secret().clone(),
+            verifier: verifier.into_secret(),
+        };
+        url.query_pairs_mut().extend_pairs([
+            ("response_type", "code"),
+            ("client_id", &registration.client_id),
+            ("redirect_uri", &registration.redirect_url),
+            ("scope", &scope(registration)),
+            ("state", state),
+            ("nonce", &secrets.nonce),
+            ("code_challenge", challenge.as_str()),
+            ("code_challenge_method", "S256"),
+        ]);
+        if !registration.prompt.is_empty() {
+            url.query_pairs_mut()
+                .append_pair("prompt", &registration.prompt);
+        }
+        Ok((url.into(), secrets))
+    }
+
+    /// Completes a login in a browser with the code that the provider has sent back.
+    pub async fn redeem(
+        &self,
+        registration: &Registration,
+        code: &str,
+        secrets: &CodeSecrets,
+    ) -> Result<Grant, SignOnError> {
+        let fields = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &registration.redirect_url),
+            ("code_verifier", &secrets.verifier),
+        ];
+        let tokens = self.tokens(registration, &fields).await?;
+        self.grant(registration, &tokens, Some(&secrets.nonce))
+            .await
+    }
+
+    /// Begins a login by device code (RFC 8628). `None`: the provider does not offer it.
+    pub async fn begin_device(
+        &self,
+        registration: &Registration,
+    ) -> Result<Option<DeviceLogin>, SignOnError> {
+        let discovery = self.discovery(&registration.issuer).await?;
+        let Some(url) = &discovery.device_authorization_endpoint else {
+            return Ok(None);
+        };
+        let scope = scope(registration);
+        let answer = self
+            .post(registration, &discovery, url, &[("scope", &scope)])
+            .await?;
+        let complete = text(&answer, "verification_uri_complete");
+        let page = complete.map_or_else(|| required(&answer, "verification_uri"), Ok)?;
+        Ok(Some(DeviceLogin {
+            device_code: required(&answer, "device_code")?,
+            user_code: required(&answer, "user_code")?,
+            url: endpoint(&registration.issuer, &page)?.into(),
+            interval_s: answer["interval"].as_u64().unwrap_or(5),
+            life_s: answer["expires_in"].as_u64().unwrap_or(600),
+        }))
+    }
+
+    /// Asks once whether the person has confirmed a device login.
+    pub async fn poll_device(
+        &self,
+        registration: &Registration,
+        device_code: &str,
+    ) -> Result<DevicePoll, SignOnError> {
+        let fields = [
+            ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
+            ("device_code", device_code),
+        ];
+        match self.tokens(registration, &fields).await {
+            Ok(tokens) => self
+                .grant(registration, &tokens, None)
+                .await
+                .map(DevicePoll::Done),
+            Err(Refused { code, .. }) if code == "authorization_pending" => Ok(DevicePoll::Pending),
+            Err(Refused { code, .. }) if code == "slow_down" => Ok(DevicePoll::SlowDown),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Asks the provider whether it still accepts a person, and what their groups are now.
+    pub async fn refresh(
+        &self,
+        registration: &Registration,
+        subject: &str,
+        refresh_token: &str,
+    ) -> Refreshed {
+        let fields = [
+            ("grant_type", "refresh_token"),
+            ("refresh_token", refresh_token),
+        ];
+        match self.tokens(registration, &fields).await {
+            Ok(tokens) => Refreshed {
+                person: self
+                    .person(registration, &tokens, None, Some(subject))
+                    .await,
+                refresh_token: text(&tokens, "refresh_token").filter(|new| new != refresh_token),
+            },
+            Err(error) => Refreshed {
+                person: Err(error),
+                refresh_token: None,
+            },
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! HTTP requests to the provider: TLS by the machine's authorities, no redirects, limits on time and size.
+
+use crate::SignOnError::{self, Invalid, Unavailable};
+use bytes::Bytes;
+use http::{Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{Client, connect::HttpConnector};
+use hyper_util::rt::TokioExecutor;
+use openidconnect::url::{Host, Url};
+use platform_transport::root_cause;
+use serde_json::Value;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// A token with a thousand groups is a tenth of this.
+const LARGEST_ANSWER_BYTES: usize = 1024 * 1024;
+
+fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        None => false,
+    }
+}
+
+/// A URL to which secrets may be sent.
+fn secure_url(what: &str, text: &str) -> Result<Url, SignOnError> {
+    let url = Url::parse(text).map_err(|error| Invalid(format!("{what} {text:?}: {error}")))?;
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err(Invalid(format!("{what} must not contain a login")));
+    }
+    match url.scheme() {
+        "https" => Ok(url),
+        "http" if is_loopback(&url) => Ok(url),
+        _ => Err(Invalid(format!(
+            "{what} {text:?} must begin with https://, unless it is on this machine"
+        ))),
+    }
+}
+
+/// Checks the form of an issuer URL.
+pub fn check_issuer(text: &str) -> Result<(), SignOnError> {
+    let url = secure_url("the issuer", text)?;
+    match url.query().or(url.fragment()) {
+        None => Ok(()),
+        Some(_) => Err(Invalid(format!(
+            "the issuer {text:?} must have no query and no fragment"
+        ))),
+    }
+}
+
+/// Checks the address at which browsers reach the platform, and returns it as scheme, host and port.
+pub fn check_public_url(text: &str) -> Result<String, SignOnError> {
+    let url = secure_url("the public URL", text)?;
+    if url.path() != "/" || url.query().or(url.fragment()).is_some() || text.contains(',') {
+        return Err(Invalid(format!(
+            "the public URL {text:?} must be one host, without a path"
+        )));
+    }
+    Ok(url.origin().ascii_serialization())
+}
+
+/// An address that the provider has named. A provider on another machine cannot direct requests to this one's loopback.
+pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SignOnError> {
+    let url = secure_url("the provider's address", text)?;
+    if is_loopback(&url) && !is_loopback(&secure_url("the issuer", issuer)?) {
+        return Err(Invalid(format!(
+            "the provider's address {text:?} is on this machine, and the issuer is not"
+        )));
+    }
+    Ok(url)
+}
+
+/// Sends requests. The machine's authorities are read at the first one, since most platforms make none.
+#[derive(Default)]
+pub(crate) struct Requests(OnceLock<Client<HttpsConnector<HttpConnector>, Full<Bytes>>>);
+
+#[allow(
+    deprecated,
+    reason = "post-quantum key agreement needs aws-lc, which needs cmake to build"
+)]
+fn client() -> Client<HttpsConnector<HttpConnector>, Full<Bytes>> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let ring = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = rustls::ClientConfig::builder_with_provider(ring)
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions of TLS")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(tls)
+        .https_or_http()
+        .enable_http1()
+        .build();
+    // A request that uses up a code or a refresh token must not be lost on a connection that the provider has closed.
+    Client::builder(TokioExecutor::new())
+        .pool_max_idle_per_host(0)
+        .build(connector)
+}
+
+impl Requests {
+    /// GETs a JSON document, or POSTs a form if there is one.
+    pub(crate) async fn send(
+        &self,
+        url: &Url,
+        authorization: Option<String>,
+        form: Option<String>,
+    ) -> Result<Value, SignOnError> {
+        let mut request = Request::get(url.as_str())
+            .header(header::ACCEPT, "application/json")
+            .header(header::USER_AGENT, "engineersofai-platform");
+        if let Some(authorization) = authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
+        if form.is_some() {
+            let media = "application/x-www-form-urlencoded";
+            request = request.method("POST").header(header::CONTENT_TYPE, media);
+        }
+        let request = request
+            .body(Full::from(form.unwrap_or_default()))
+            .map_err(|error| Invalid(format!("cannot ask {url}: {error}")))?;
+        let silent = |why: String| Unavailable(format!("no answer from {url}: {why}"));
+        let exchange = async {
+            let response = self.0.get_or_init(client).request(request).await;
+            let response = response.map_err(|error| silent(root_cause(&error).to_string()))?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), LARGEST_ANSWER_BYTES);
+            let body = body.collect().await;
+            let body = body.map_err(|error| silent(error.to_string()))?;
+            document(url, status, &body.to_bytes())
+        };
+        let answer = tokio::time::timeout(ANSWER_WITHIN, exchange).await;
+        answer.map_err(|_| silent(format!("none within {} s", ANSWER_WITHIN.as_secs())))?
+    }
+}
+
+fn document(url: &Url, status: StatusCode, body: &[u8]) -> Result<Value, SignOnError> {
+    let document: Value = serde_json::from_slice(body).unwrap_or_default();
+    let description = document["error_description"].as_str().unwrap_or_default();
+    match document["error"].as_str() {
+        _ if status.is_server_error() => Err(Unavailable(format!("{url} answered {status}"))),
+        Some(code) => Err(SignOnError::refused(code, description)),
+        None if !status.is_success() => Err(Invalid(format!("{url} answered {status}"))),
+        None if document.is_object() => Ok(document),
+        None => Err(Invalid(format!("{url} answered with no JSON object"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_travel_by_tls_or_stay_on_this_machine() {
+        for (issuer, is_good) in [
+            ("https://id.example/realms/ml", true),
+            ("http://127.0.0.1:9000", true),
+            ("http://[::1]:9000", true),
+            ("http://id.example", false),
+            ("http://localhost.example", false),
+            ("https://ana:secret@id.example", false),
+            ("https://id.example/?realm=ml", false),
+            ("file:///etc", false),
+            ("id.example", false),
+        ] {
+            assert_eq!(check_issuer(issuer).is_ok(), is_good, "{issuer}");
+        }
+        let remote = "https://id.example";
+        assert!(endpoint(remote, "https://keys.example/jwks").is_ok());
+        assert!(endpoint(remote, "http://id.example/token").is_err());
+        assert!(endpoint(remote, "http://127.0.0.1:9000/token").is_err());
+    }
+
+    #[test]
+    fn the_public_url_is_one_origin() {
+        let origin = check_public_url("https://ML.example:443/");
+        assert_eq!(origin.as_deref(), Ok("https://ml.example"));
+        for bad in ["https://ml.example/console", "https://one,two", "http://ml"] {
+            assert!(check_public_url(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_failing_provider_refuses_nobody() {
+        let url = Url::parse("https://id.example/token").unwrap();
+        let refusal = br#"{"error": "invalid_grant"}"#;
+        let answer = |status, body| document(&url, status, body).unwrap_err();
+        assert!(answer(StatusCode::BAD_REQUEST, refusal).refuses_person());
+        assert!(!answer(StatusCode::BAD_GATEWAY, refusal).refuses_person());
+        let page = document(&url, StatusCode::FORBIDDEN, b"<html>");
+        assert!(!page.unwrap_err().refuses_person());
+    }
+}
