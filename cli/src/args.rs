@@ -127,7 +127,7 @@ pub enum Command {
     Cost(Cost),
     /// How much of the GPUs' time is runs of the platform, and who uses them beside it
     Adoption(Adoption),
-    /// The people who use the platform
+    /// The engineers whom the adoption report counts, and what is kept of you
     #[command(subcommand)]
     People(People),
     /// Send what was tracked while no server was there

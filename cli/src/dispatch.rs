@@ -49,7 +49,7 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Approvals(verb) => ask(approvals::run(&client()?, printer, verb)),
         Command::Artifacts(verb) => ask(artifacts::run(&client()?, printer, verb)),
         Command::Cost(args) => ask(cost::report(&client()?, printer, args)),
-        Command::Adoption(args) => ask(adoption::report(&client()?, printer, args)),
+        Command::Adoption(args) => ask(adoption::run(&client()?, printer, args)),
         Command::People(verb) => ask(people::run(&client()?, printer, verb)),
         Command::Sync(args) => ask(sync::run(global, printer, args)),
         Command::Help(args) => ask(help::run(global, printer, args, Cli::command())),

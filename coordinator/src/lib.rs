@@ -4,6 +4,7 @@
 //! leader does and serves one port. Architecture invariant: nothing here decides; rules live in
 //! `coordinator-core`, and this crate only performs effects and converts at the edge.
 
+mod adoption;
 mod api;
 pub mod backup;
 mod blobs;
@@ -261,6 +262,10 @@ pub async fn start(
     let mut tls = None;
     let mut background = JoinSet::new();
     background.spawn(loops);
+    let posting = shutdown
+        .clone()
+        .run_until_cancelled_owned(api::post_weekly(app.clone()));
+    background.spawn(async move { posting.await.unwrap_or_default() });
     if let Some(member) = member {
         let messages = PeerMessages::service(driver.clone(), local_blobs, raft_folder, disk);
         router = router.route_service("/platform.peer.v1.PeerService/{*method}", messages);

@@ -1,23 +1,29 @@
 //! `platform adoption`.
 
+mod note;
+mod report;
+
 use super::Outcome;
 use super::cost::{self, ReportFormat};
 use crate::client::{Client, with_query};
 use crate::failure::exit;
 use crate::output::{Printer, views};
 use crate::parse;
-use clap::Args;
+use clap::{Args, Subcommand};
 use platform_proto::http::{AdoptionReport, FromBooks};
 
 const EXAMPLES: &str = "\
 Examples:
   platform adoption                             the last 7 days, beside the 7 before
-  platform adoption --since 2026-11-01 --until 2026-12-01 --format csv > november.csv";
+  platform adoption --since 2026-11-01 --until 2026-12-01 --format csv > november.csv
+  platform adoption report                      the five figures of last week";
 
 /// `platform adoption`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub struct Adoption {
+    #[command(subcommand)]
+    verb: Option<Verb>,
     /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (UTC)
     #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = parse::moment_text)]
     pub since: String,
@@ -29,8 +35,26 @@ pub struct Adoption {
     pub format: ReportFormat,
 }
 
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// The weekly or quarterly report: five figures, their trends, and whom to talk to
+    Report(report::Report),
+    /// Count deployments, experiments and requests for help that the platform cannot see
+    #[command(subcommand, after_help = note::EXAMPLES)]
+    Note(note::Note),
+}
+
+/// Runs one of its subcommands, or without one prints the share of GPU time.
+pub async fn run(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
+    match args.verb {
+        Some(Verb::Report(args)) => report::run(client, printer, args).await,
+        Some(Verb::Note(verb)) => note::run(client, printer, verb).await,
+        None => gpu_time(client, printer, args).await,
+    }
+}
+
 /// Prints how much of the GPUs' time was runs.
-pub async fn report(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
+async fn gpu_time(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
     let (since_us, until_us) = cost::window(&args.since, args.until.as_deref())?;
     let query = [
         ("since_us", Some(since_us.to_string())),

@@ -1,20 +1,137 @@
-//! `platform people`.
+//! `platform people`: the directory of engineers, which is the denominator of user adoption.
+
+mod file;
 
 use super::Outcome;
-use crate::client::Client;
-use crate::output::Printer;
-use clap::Subcommand;
+use crate::client::{Client, escape, with_query};
+use crate::failure::exit;
+use crate::output::{Printer, views};
+use clap::{Args, Subcommand};
+use http::Method;
+use platform_proto::http::{PeopleImport, PeopleImported, PersonList, PersonRecord, PersonView};
+use std::path::PathBuf;
+
+const IMPORT_HELP: &str = "\
+The file is CSV with a heading. It needs the column user or email; the others are optional:
+  user,name,email,team,os_users,joined,left
+  eng-07,,eng-07@example.com,search,e07 eng07,2026-03-02,
+
+The first import counts for past weeks too. Later ones take effect from now on.
+
+Examples:
+  platform people import people.csv
+  platform people import people.csv --replace --dry-run    see who would stop counting";
 
 /// `platform people`.
 #[derive(Debug, Subcommand)]
 pub enum People {
+    /// Add engineers from a CSV file, or update them
+    Import(Import),
+    /// The engineers, imported or signed on
+    List {
+        /// Also people who do not count now
+        #[arg(long)]
+        all: bool,
+    },
+    /// What the reports know about you, or about another person
+    Show {
+        /// Another person; for platform administrators [default: you]
+        #[arg(value_name = "USER")]
+        user: Option<String>,
+    },
+    /// Stop counting a person as an engineer; their access does not change
+    Remove(Remove),
     /// Who helps which newcomer, and who volunteers to
     Buddy(super::buddy::Buddy),
+}
+
+/// `platform people import`.
+#[derive(Debug, Args)]
+#[command(after_help = IMPORT_HELP)]
+pub struct Import {
+    /// CSV file
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Stop counting everybody who was imported earlier and is not in the file
+    #[arg(long)]
+    replace: bool,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// `platform people remove`.
+#[derive(Debug, Args)]
+pub struct Remove {
+    /// User name
+    #[arg(value_name = "USER")]
+    user: String,
+    /// Erase the imported entry, which takes the person out of past reports too
+    #[arg(long)]
+    forget: bool,
+    /// Show what would happen, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Runs one of its subcommands.
 pub async fn run(client: &Client, printer: &Printer, verb: People) -> Outcome {
     match verb {
+        People::Import(args) => import(client, printer, args).await,
+        People::List { all } => list(client, printer, all).await,
+        People::Show { user } => show(client, printer, user).await,
+        People::Remove(args) => remove(client, printer, args).await,
         People::Buddy(args) => super::buddy::run(client, printer, args).await,
     }
+}
+
+async fn import(client: &Client, printer: &Printer, args: Import) -> Outcome {
+    let read = file::read(&args.file)?;
+    if !read.ignored.is_empty() {
+        printer.note(&format!("ignored columns: {:?}", read.ignored));
+    }
+    let request = PeopleImport {
+        people: read.people,
+        replace: args.replace,
+        dry_run: args.dry_run,
+    };
+    let imported: PeopleImported = client.change(Method::POST, "/v1/people", &request).await?;
+    printer.result(&imported, |_| {
+        views::people_imported(&imported, request.people.len())
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn list(client: &Client, printer: &Printer, all: bool) -> Outcome {
+    let mut list: PersonList = client.get("/v1/people").await?;
+    list.people.retain(|person| all || person.counts);
+    printer.result(&list, |paint| views::people(&list, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, user: Option<String>) -> Outcome {
+    let path = match user {
+        Some(user) => format!("/v1/people/{}", escape(&user)),
+        None => "/v1/whoami/record".to_owned(),
+    };
+    let record: PersonRecord = client.get(&path).await?;
+    printer.result(&record, |_| views::person_record(&record))?;
+    Ok(exit::DONE)
+}
+
+async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
+    let query = [
+        ("forget", Some(args.forget.to_string())),
+        ("dry_run", Some(args.dry_run.to_string())),
+    ];
+    let path = with_query(&format!("/v1/people/{}", escape(&args.user)), &query);
+    let person: PersonView = client.delete(&path).await?;
+    let done = match (args.forget, args.dry_run) {
+        (true, true) => "would be erased from the directory; nothing was changed",
+        (true, false) => "is erased from the directory",
+        (false, true) => "would stop counting as an engineer; nothing was changed",
+        (false, false) => "no longer counts as an engineer; past weeks stay as they were",
+    };
+    printer.result(&person, |_| format!("{} {done}\n", person.user))?;
+    Ok(exit::DONE)
 }

@@ -4,7 +4,7 @@ use super::auth::{Call, Identity};
 use super::error::ApiError;
 use super::idempotency::IdempotencyKey;
 use super::{App, cost};
-use crate::support::{WEEK_US, friction, requests, times};
+use crate::support::{WEEK_US, friction, times};
 use axum::Json;
 use axum::extract::{MatchedPath, Query, Request, State};
 use axum::http::{Method, StatusCode, header};
@@ -216,31 +216,4 @@ pub async fn switch(
     )
     .await?;
     Ok(Json(counting))
-}
-
-/// Who has asked the platform team for help in a period, and when.
-#[expect(dead_code, reason = "for the adoption report")]
-pub async fn help_requests(
-    app: &App,
-    since_us: u64,
-    until_us: u64,
-) -> Result<Vec<(String, u64)>, ApiError> {
-    let requests = requests::all(&app.tracking).await?.into_iter();
-    let within = requests.filter(|request| (since_us..until_us).contains(&request.asked_us));
-    Ok(within
-        .map(|request| (request.user, request.asked_us))
-        .collect())
-}
-
-/// A user's newest event: its time, its command, and its cause in words.
-#[expect(dead_code, reason = "for the adoption report")]
-pub async fn last_tried(app: &App, user: &str) -> Result<Option<(u64, String, String)>, ApiError> {
-    let last = kept_of(app, user).await?.pop();
-    Ok(last.map(|event| (event.at_us, event.command, event.cause.words().to_owned())))
-}
-
-/// All events that are kept of a user, oldest first.
-pub async fn kept_of(app: &App, user: &str) -> Result<Vec<FrictionEvent>, ApiError> {
-    let events = friction::events(&app.tracking, Some(user)).await?;
-    Ok(events.into_iter().map(|(_, event)| event).collect())
 }

@@ -4,6 +4,7 @@
 //! in `coordinator_core::policy`, changes in `State::apply`.
 
 mod adoption;
+mod adoption_report;
 mod agents;
 mod arrays;
 mod audit;
@@ -42,6 +43,7 @@ mod operations;
 mod outlook;
 mod pages;
 mod passing_on;
+mod people;
 mod pipelines;
 mod refusals;
 mod routes;
@@ -64,6 +66,7 @@ mod watch;
 
 mod nodes;
 
+pub use adoption_report::post_weekly;
 pub use blobs::LARGEST_BLOB_BYTES;
 pub use cluster::found;
 pub use convert_history::{array_from_http, run_from_http};

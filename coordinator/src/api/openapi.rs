@@ -239,6 +239,7 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "secret" => "Name of the secret.",
         "pool" => "Name of the pool.",
         "budget" => "Name of the budget.",
+        "note" => "Number of the note.",
         "token" => "Id of the token, which is not its secret.",
         "decision" => "Id of the decision.",
         "coordinator" => "Id of the coordinator.",

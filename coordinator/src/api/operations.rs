@@ -10,6 +10,7 @@ use super::{
     history, invitations, logins, logs, nodes, openapi, passing_on, pipelines, prometheus, runs,
     schedules, secrets, sessions, settings, sign_on, tokens, tracking, watch,
 };
+use super::{adoption_report, people};
 use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use platform_proto::http::SIGN_ON_CALLBACK;
 
@@ -116,6 +117,26 @@ pub fn with_token() -> Routes {
         report_cost = GET "/v1/cost", Anyone(Viewer) => cost::cost;
         /// Report how much GPU time is used by runs, and how much by other processes
         report_adoption = GET "/v1/adoption", Anyone(PlatformAdmin) => adoption::adoption;
+        /// Report the five figures of adoption for a week or a quarter
+        /// Only platform administrators get names of people, and the report of a quarter.
+        report_adoption_figures = GET "/v1/adoption/report", Anyone(Viewer) => adoption_report::report;
+        /// List the manual entries of the adoption report
+        list_adoption_notes = GET "/v1/adoption/notes", Anyone(PlatformAdmin) => people::notes;
+        /// Note deployments, experiments or requests for help that the platform cannot see
+        add_adoption_note = POST "/v1/adoption/notes", Anyone(PlatformAdmin) => people::add_note;
+        /// Remove a manual entry of the adoption report
+        remove_adoption_note = DELETE "/v1/adoption/notes/{note}", Anyone(PlatformAdmin) => people::remove_note;
+        /// List the engineers, imported or signed on
+        list_people = GET "/v1/people", Anyone(PlatformAdmin) => people::list;
+        /// Add engineers to the directory, or update them
+        /// The first import counts for past weeks too. Later ones take effect from now on.
+        import_people = POST "/v1/people", Anyone(PlatformAdmin) => people::import;
+        /// Show what the reports know about a person
+        show_person = GET "/v1/people/{user}", Anyone(PlatformAdmin) => people::show;
+        /// Stop counting a person as an engineer
+        remove_person = DELETE "/v1/people/{user}", Anyone(PlatformAdmin) => people::remove;
+        /// Show what the reports know about the caller
+        show_own_record = GET "/v1/whoami/record", Anyone(Viewer) => people::show_own;
         /// List budgets
         list_budgets = GET "/v1/budgets", Anyone(Viewer) => budgets::list;
         /// Create or replace a budget

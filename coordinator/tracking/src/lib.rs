@@ -15,6 +15,7 @@
 //! what a transaction reads to write it again it has locked before. Scheduling never waits for anything in
 //! here.
 
+mod adoption;
 mod append;
 mod audit;
 mod blobs;
@@ -40,6 +41,7 @@ mod traffic;
 mod views;
 mod writer;
 
+pub use adoption::{LoggedRun, Milestones, OffPlatformHours};
 pub use audit::AuditFilter;
 pub use blobs::{BlobError, BlobStore, Stored};
 pub use cost::{CostBy, CostReport, CostTotal};

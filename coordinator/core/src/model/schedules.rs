@@ -12,6 +12,8 @@ const MOST_HISTORY: usize = 50;
 pub const FINGERPRINT_TAG: &str = "data.fingerprint";
 /// A check that hangs must not end all further checks.
 const CHECK_LIMIT_MS: u64 = 3_600_000;
+/// Python module that the run of a check executes.
+pub const CHECK_MODULE: &str = "engineersofai_platform.pipelines.check";
 
 /// A run that starts by itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -153,12 +155,7 @@ impl Schedule {
     /// devices.
     pub fn check_run(&self, name: &str) -> Option<WorkloadSpec> {
         let address = &self.triggers.data.as_ref()?.address;
-        let command = [
-            "python",
-            "-m",
-            "engineersofai_platform.pipelines.check",
-            address,
-        ];
+        let command = ["python", "-m", CHECK_MODULE, address];
         Some(WorkloadSpec {
             name: format!("check data of {name}"),
             command: command.map(str::to_owned).into(),

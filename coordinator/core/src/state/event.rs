@@ -152,6 +152,11 @@ pub enum Event {
         /// The number.
         version: u64,
     },
+    /// A note for the adoption report has its number.
+    NoteAdded {
+        /// The number.
+        number: u64,
+    },
     /// Outbox records were dropped.
     OutboxAcknowledged {
         /// Up to here.

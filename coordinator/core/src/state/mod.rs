@@ -79,8 +79,8 @@ pub use tenants::LineUse;
 
 use crate::model::{
     Array, ArrayId, BoundAgent, Cluster, Deployment, Epoch, ModelName, Node, NodeName,
-    OutboxRecord, Policy, Pool, PoolName, Run, RunId, Tenant, TenantName, TenantTree, Token,
-    without_tenant,
+    OutboxRecord, Policy, Pool, PoolName, Roster, Run, RunId, Tenant, TenantName, TenantTree,
+    Token, without_tenant,
 };
 use crate::policy::{Refusal, RefusalKind, Surroundings};
 use index::Derived;
@@ -159,6 +159,9 @@ pub struct State {
     /// Log index at which the routes of served models last changed.
     #[serde(default, skip_serializing_if = "is_zero")]
     routes_index: u64,
+    /// Engineers and notes for the adoption report.
+    #[serde(default, skip_serializing_if = "Roster::is_empty")]
+    roster: Roster,
     /// Records that the tracking store has not acknowledged yet, oldest first.
     outbox: VecDeque<OutboxRecord>,
     /// Number of the newest outbox record.
@@ -212,6 +215,7 @@ impl Default for State {
             deployments: BTreeMap::new(),
             models: BTreeMap::new(),
             routes_index: 0,
+            roster: Roster::default(),
             outbox: VecDeque::new(),
             outbox_sequence: 0,
             audit_sequence: 0,
@@ -418,6 +422,7 @@ impl State {
             agents: BTreeMap::new(),
             deployments: self.deployments.clone(),
             models: BTreeMap::new(),
+            roster: Roster::default(),
             audit_head: self.audit_head.clone(),
             ..*self
         }

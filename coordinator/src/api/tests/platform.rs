@@ -242,6 +242,8 @@ impl Platform {
             ("event", "1".to_owned()),
             ("user", "ada".to_owned()),
             ("pool", "default".to_owned()),
+            ("note", "1".to_owned()),
+            ("engineer", "eng-01".to_owned()),
             ("name", "churn".to_owned()),
             ("model", "churn".to_owned()),
             ("version", "1".to_owned()),

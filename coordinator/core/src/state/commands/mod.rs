@@ -15,6 +15,7 @@ mod pipelines;
 mod plans;
 mod record;
 mod reports;
+mod roster;
 mod runs;
 mod schedules;
 mod settings;
@@ -34,6 +35,7 @@ pub use pipelines::*;
 pub use plans::*;
 pub use record::Record;
 pub use reports::*;
+pub use roster::*;
 pub use runs::*;
 pub use schedules::*;
 pub use settings::*;
@@ -199,6 +201,10 @@ commands! {
     StopServing(StopServing) = "deployment.stop",
     KeepTraffic(KeepTraffic) = "traffic.keep",
     KeepOffPlatform(KeepOffPlatform) = "off-platform.keep",
+    ImportPeople(ImportPeople) = "people.import",
+    RemovePerson(RemovePerson) = "people.remove",
+    AddNote(AddNote) = "adoption.note",
+    RemoveNote(RemoveNote) = "adoption.remove-note",
     AcknowledgeOutbox(AcknowledgeOutbox) = "outbox.acknowledge",
 }
 

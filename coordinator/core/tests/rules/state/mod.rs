@@ -26,6 +26,7 @@ mod preemption;
 mod priorities;
 mod replica_memory;
 mod reports;
+mod roster;
 mod runtimes;
 mod schedules;
 mod secrets;

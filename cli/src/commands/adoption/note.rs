@@ -1,0 +1,81 @@
+//! `platform adoption note`: manual entries of what the platform cannot see.
+
+use crate::client::Client;
+use crate::commands::Outcome;
+use crate::failure::exit;
+use crate::output::{Printer, views};
+use clap::{Args, Subcommand};
+use http::Method;
+use platform_proto::http::{NoteList, NoteRequest, NoteSubject, NoteView};
+
+const NOTES: &str = "/v1/adoption/notes";
+
+/// Examples of `platform adoption note`.
+pub const EXAMPLES: &str = "\
+Examples:
+  platform adoption note deployment \"fraud model on a cloud endpoint\"
+  platform adoption note experiment --count 12 --date 2026-11-20 \"sweep on rented GPUs\"
+  platform adoption note help --count 4 \"questions in the chat\"";
+
+/// `platform adoption note`.
+#[derive(Debug, Subcommand)]
+pub enum Note {
+    /// Count models that were deployed without the platform
+    Deployment(Counted),
+    /// Count experiments that were not logged and ran on other machines
+    Experiment(Counted),
+    /// Count requests for help that came by chat, mail or in person
+    Help(Counted),
+    /// The notes, newest first
+    List,
+    /// Remove a note
+    Remove {
+        /// Its number
+        #[arg(value_name = "NUMBER")]
+        number: u64,
+    },
+}
+
+/// What a note says.
+#[derive(Debug, Args)]
+pub struct Counted {
+    /// What it was
+    #[arg(value_name = "TEXT")]
+    text: Option<String>,
+    /// How many
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    count: u32,
+    /// The day, as 2026-11-20 [default: today]
+    #[arg(long, value_name = "DATE")]
+    date: Option<String>,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Note) -> Outcome {
+    let (kind, counted) = match verb {
+        Note::Deployment(counted) => (NoteSubject::Deployment, counted),
+        Note::Experiment(counted) => (NoteSubject::Experiment, counted),
+        Note::Help(counted) => (NoteSubject::Help, counted),
+        Note::List => {
+            let list: NoteList = client.get(NOTES).await?;
+            printer.result(&list, |paint| views::adoption_notes(&list, paint))?;
+            return Ok(exit::DONE);
+        }
+        Note::Remove { number } => {
+            let note: NoteView = client.delete(&format!("{NOTES}/{number}")).await?;
+            printer.result(&note, |_| {
+                format!("removed {}", views::adoption_note(&note))
+            })?;
+            return Ok(exit::DONE);
+        }
+    };
+    let request = NoteRequest {
+        kind,
+        count: counted.count,
+        date: counted.date,
+        text: counted.text.unwrap_or_default(),
+    };
+    let note: NoteView = client.change(Method::POST, NOTES, &request).await?;
+    printer.result(&note, |_| format!("added {}", views::adoption_note(&note)))?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,78 @@
+//! `platform adoption report`.
+
+use crate::client::{Client, with_query};
+use crate::commands::Outcome;
+use crate::failure::exit;
+use crate::output::Printer;
+use crate::parse;
+use clap::{Args, ValueEnum};
+use coordinator_reports::adoption::{PeriodReport, csv, html, markdown};
+
+const EXAMPLES: &str = "\
+Examples:
+  platform adoption report                      last week
+  platform adoption report --week 2026-W46 --no-names --format html > week.html
+  platform adoption report --quarter last --deployment-cost 1500 --format html > quarter.html";
+
+/// `platform adoption report`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Report {
+    /// 2026-W51, a day in the week, this or last [default: last]
+    #[arg(long, value_name = "WEEK")]
+    week: Option<String>,
+    /// The page for leadership instead: 2026-Q4, a day in the quarter, this or last
+    #[arg(long, value_name = "QUARTER", conflicts_with = "week", num_args = 0..=1, default_missing_value = "last")]
+    quarter: Option<String>,
+    /// What one deployment by hand costs more, for the cost avoided in a quarter
+    #[arg(long, value_name = "AMOUNT", requires = "quarter", value_parser = parse::money_micro)]
+    deployment_cost: Option<u64>,
+    /// Leave out the names of people, to pass the report on
+    #[arg(long)]
+    no_names: bool,
+    /// How to print it
+    #[arg(long, value_name = "FORMAT", default_value = "md")]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    /// Markdown
+    Md,
+    /// One page with charts
+    Html,
+    /// For programs
+    Json,
+    /// For spreadsheets: a row for each week
+    Csv,
+}
+
+/// Prints the report of a week or a quarter.
+pub async fn run(client: &Client, printer: &Printer, args: Report) -> Outcome {
+    let query = [
+        ("week", args.week),
+        ("quarter", args.quarter),
+        ("names", args.no_names.then(|| "false".to_owned())),
+        (
+            "deployment_cost_micro",
+            args.deployment_cost.map(|micro| micro.to_string()),
+        ),
+    ];
+    let report: PeriodReport = client
+        .get(&with_query("/v1/adoption/report", &query))
+        .await?;
+    match args.format {
+        Format::Md => printer.result(&report, |_| markdown(&report))?,
+        Format::Html => printer.result(&report, |_| html(&report))?,
+        Format::Json => printer.document(&report)?,
+        Format::Csv => {
+            printer.result(&report, |_| csv(&report))?;
+            if report.incomplete {
+                printer.note(
+                    "warning: the database lacks records of this time, so the figures may be wrong",
+                );
+            }
+        }
+    }
+    Ok(exit::DONE)
+}

@@ -1,0 +1,143 @@
+//! The directory of engineers and the notes of the adoption report, as text.
+
+use crate::output::Paint;
+use crate::output::amounts::{gpu_hours, moment};
+use crate::output::tables::{pairs, plain, table};
+use platform_proto::http::{
+    NoteList, NoteSubject, NoteView, PeopleImported, PersonList, PersonRecord, PersonView, StayView,
+};
+
+/// Names that the result of an import shows of each kind; `--json` has all.
+const MOST_NAMED: usize = 30;
+
+fn optional(text: Option<&String>) -> String {
+    text.map(|text| plain(text)).unwrap_or_default()
+}
+
+fn stays(person: &PersonView) -> String {
+    let stay = |stay: &StayView| match (&stay.joined, &stay.left) {
+        (None, None) => "always".to_owned(),
+        (Some(joined), None) => format!("from {joined}"),
+        (None, Some(left)) => format!("until {left}"),
+        (Some(joined), Some(left)) => format!("{joined} to {left}"),
+    };
+    match person.stays.as_slice() {
+        [] => "never".to_owned(),
+        some => some.iter().map(stay).collect::<Vec<_>>().join(", "),
+    }
+}
+
+/// `platform people list`.
+pub fn people(list: &PersonList, paint: Paint) -> String {
+    if list.people.is_empty() {
+        return "no engineers; add them with: platform people import people.csv\n".to_owned();
+    }
+    let rows = list.people.iter().map(|person| {
+        vec![
+            person.user.clone(),
+            optional(person.name.as_ref()),
+            optional(person.team.as_ref()),
+            plain(&person.os_users.join(" ")),
+            person.sources.join(", "),
+            stays(person),
+        ]
+    });
+    let heading = ["user", "name", "team", "OS users", "source", "counted"];
+    table(&heading, rows.collect(), paint)
+}
+
+/// `platform people show`.
+pub fn person_record(record: &PersonRecord) -> String {
+    let person = &record.person;
+    let when = |at_us: Option<u64>| at_us.map_or_else(|| "none".to_owned(), moment);
+    let outside = gpu_hours(record.off_platform_gpu_us);
+    let friction = record.friction.iter().map(|event| {
+        let what = plain(&format!("{}: {}", event.command, event.cause));
+        format!("{}  {what}\n", moment(event.at_us))
+    });
+    pairs(&[
+        ("user", person.user.clone()),
+        ("name", optional(person.name.as_ref())),
+        ("e-mail", optional(person.email.as_ref())),
+        ("team", optional(person.team.as_ref())),
+        ("groups", plain(&person.groups.join(", "))),
+        ("OS users", plain(&person.os_users.join(" "))),
+        ("source", person.sources.join(", ")),
+        ("counted as engineer", stays(person)),
+        ("first login", when(record.first_login_us)),
+        ("first deployment", when(record.first_deployment_us)),
+        ("last use", when(record.last_use_us)),
+        (
+            "outside the platform",
+            format!("{outside} GPU hours in the last four weeks"),
+        ),
+        ("friction", friction.collect()),
+    ])
+}
+
+/// `platform people import`, of a file with `rows` people.
+pub fn people_imported(imported: &PeopleImported, rows: usize) -> String {
+    let names = |users: &[String]| match users.len() {
+        0 => String::new(),
+        count @ ..=MOST_NAMED => format!("{count}: {}", users.join(", ")),
+        count => format!("{count}: {}, ...", users[..MOST_NAMED].join(", ")),
+    };
+    let changes = pairs(&[
+        ("in the file", rows.to_string()),
+        ("added", names(&imported.added)),
+        ("changed", names(&imported.changed)),
+        ("left", names(&imported.left)),
+    ]);
+    let is_same = [&imported.added, &imported.changed, &imported.left]
+        .iter()
+        .all(|users| users.is_empty());
+    let effect = match imported {
+        _ if is_same => "the directory has all of this already",
+        PeopleImported { dry_run: true, .. } => "dry run: nothing was changed",
+        PeopleImported { first: true, .. } => "this first import counts for past weeks too",
+        _ => "this counts from now on; past weeks stay as they were",
+    };
+    format!("{changes}{effect}\n")
+}
+
+fn kind(note: &NoteView) -> &'static str {
+    match note.kind {
+        NoteSubject::Deployment => "deployment",
+        NoteSubject::Experiment => "experiment",
+        NoteSubject::Help => "help request",
+    }
+}
+
+/// `note 3: 2 deployments on 2026-11-20`.
+pub fn adoption_note(note: &NoteView) -> String {
+    let plural = if note.count == 1 { "" } else { "s" };
+    format!(
+        "note {}: {} {}{plural} on {}\n",
+        note.number,
+        note.count,
+        kind(note),
+        note.date
+    )
+}
+
+/// `platform adoption note list`.
+pub fn adoption_notes(list: &NoteList, paint: Paint) -> String {
+    if list.notes.is_empty() {
+        return "no notes\n".to_owned();
+    }
+    let rows = list.notes.iter().map(|note| {
+        vec![
+            note.number.to_string(),
+            note.date.clone(),
+            kind(note).to_owned(),
+            note.count.to_string(),
+            note.by.clone(),
+            plain(&note.text),
+        ]
+    });
+    table(
+        &["note", "date", "kind", "count", "by", "text"],
+        rows.collect(),
+        paint,
+    )
+}

@@ -1,0 +1,154 @@
+//! The list of engineers and the notes of the adoption report.
+
+use crate::fixtures::*;
+use coordinator_core::model::*;
+use coordinator_core::state::commands::{
+    AddNote, AdoptRules, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
+};
+use coordinator_core::state::{Command, Event};
+
+fn user(name: &str) -> UserName {
+    UserName::new(name).unwrap()
+}
+
+fn row(name: &str, since_us: u64, until_us: Option<u64>) -> ListedPerson {
+    ListedPerson {
+        user: user(name),
+        details: PersonDetails {
+            email: Some(format!("{name}@example.com")),
+            ..PersonDetails::default()
+        },
+        stay: Stay { since_us, until_us },
+    }
+}
+
+fn import(people: &[ListedPerson], replace: bool) -> Command {
+    let people = people.to_vec();
+    Command::ImportPeople(ImportPeople { people, replace })
+}
+
+fn stays(world: &World, name: &str) -> Vec<(u64, Option<u64>)> {
+    let stays = world.state.roster().people[name].stays.iter();
+    stays.map(|stay| (stay.since_us, stay.until_us)).collect()
+}
+
+#[test]
+fn only_the_first_import_changes_the_past() {
+    let mut world = World::new();
+    world.accept(Command::AdoptRules(AdoptRules {
+        level: FEATURE_LEVEL,
+    }));
+    world.now_us = 2_000_000;
+    world.accept(import(
+        &[row("a", 0, None), row("b", 5, None), row("c", 5, None)],
+        false,
+    ));
+    world.now_us = 3_000_000;
+    let second = import(
+        &[row("a", 7, None), row("c", 5, Some(9)), row("d", 5, None)],
+        true,
+    );
+    world.accept(second.clone());
+    let audit = world.audit().pop().unwrap();
+    assert_eq!(audit.detail, r#"{"added":["d"],"left":["b","c"]}"#);
+    assert_eq!(stays(&world, "a"), [(0, None)]);
+    assert_eq!(stays(&world, "b"), [(5, Some(3_000_000))]);
+    assert_eq!(stays(&world, "c"), [(5, Some(3_000_000))]);
+    assert_eq!(stays(&world, "d"), [(3_000_000, None)]);
+
+    world.now_us = 4_000_000;
+    let before = world.state.roster().clone();
+    world.accept(second);
+    assert_eq!(
+        *world.state.roster(),
+        before,
+        "the same file changes nothing"
+    );
+    world.accept(import(&[row("b", 5, Some(9_000_000))], false));
+    assert_eq!(
+        stays(&world, "b"),
+        [(5, Some(3_000_000)), (4_000_000, Some(9_000_000))]
+    );
+    assert_eq!(
+        stays(&world, "a"),
+        [(0, None)],
+        "without replace the others stay"
+    );
+}
+
+#[test]
+fn a_person_who_is_forgotten_leaves_no_details_in_state_or_audit() {
+    let mut world = World::new();
+    world.accept(Command::AdoptRules(AdoptRules {
+        level: FEATURE_LEVEL,
+    }));
+    world.accept(import(&[row("a", 0, None)], false));
+    let remove = |forget| {
+        Command::RemovePerson(RemovePerson {
+            user: user("a"),
+            forget,
+        })
+    };
+    world.accept(remove(false));
+    assert_eq!(stays(&world, "a"), [(0, Some(world.now_us))]);
+    world.accept(remove(true));
+    assert!(world.state.roster().is_empty());
+    assert!(!format!("{:?}", world.state).contains("example.com"));
+}
+
+#[test]
+fn an_import_with_one_wrong_row_is_refused_whole() {
+    let with = |name: &str, change: fn(&mut PersonDetails)| {
+        let mut row = row(name, 0, None);
+        change(&mut row.details);
+        row
+    };
+    let shared: fn(&mut PersonDetails) = |details| details.os_users = vec!["ubuntu".to_owned()];
+    let good = row("a", 0, None);
+    for (people, message) in [
+        (vec![], "lists nobody"),
+        (vec![good.clone(), good.clone()], "a is listed twice"),
+        (
+            vec![good.clone(), row("b", 9, Some(9))],
+            "b leaves before joining",
+        ),
+        (
+            vec![with("a", shared), with("b", shared)],
+            "a and b both have",
+        ),
+        (
+            vec![with("a", |details| {
+                details.team = Some("\u{1b}".to_owned())
+            })],
+            "control characters",
+        ),
+        (vec![good; 10_001], "10001 people"),
+    ] {
+        let refusal = World::new().refuse(import(&people, true));
+        assert!(refusal.message.contains(message), "{refusal:?}");
+    }
+}
+
+#[test]
+fn the_number_of_a_removed_note_is_not_used_again() {
+    let add = |count| {
+        let note = AdoptionNote {
+            kind: NoteKind::Help,
+            count,
+            at_us: 1,
+            text: String::new(),
+            by: user("a"),
+        };
+        Command::AddNote(AddNote { note })
+    };
+    let mut world = World::new();
+    world.refuse(add(0));
+    assert_eq!(world.accept(add(1)), [Event::NoteAdded { number: 1 }]);
+    world.accept(Command::RemoveNote(RemoveNote { number: 1 }));
+    world.refuse(Command::RemoveNote(RemoveNote { number: 1 }));
+    assert!(
+        !world.state.roster().is_empty(),
+        "a snapshot keeps the number"
+    );
+    assert_eq!(world.accept(add(1)), [Event::NoteAdded { number: 2 }]);
+}

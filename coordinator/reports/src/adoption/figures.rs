@@ -1,0 +1,248 @@
+//! The five figures: value, target, change, and how each is counted.
+
+use super::counts::AdoptionCounts;
+use super::outside::{EXPERIMENT_MINUTES, SERVICE_HOURS};
+use super::{MINUTE_US, counted, hours};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+const USERS_TARGET_PERCENT: f64 = 80.0;
+const FIRST_DEPLOYMENT_TARGET_HOURS: f64 = 2.0;
+
+/// One of the five figures of the adoption report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AdoptionFigure {
+    /// Engineers who used the platform in the last four weeks, in percent.
+    Users,
+    /// Deployments by the platform, in percent.
+    Deployments,
+    /// Experiments that were logged, in percent.
+    Experiments,
+    /// Median time from first login to first deployment, in hours.
+    FirstDeployment,
+    /// Requests for help per active person and week.
+    Help,
+}
+
+/// A figure of the reported period.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FigureSummary {
+    /// Which figure.
+    pub figure: AdoptionFigure,
+    /// Its value. Absent: it has no denominator in this period.
+    pub value: Option<f64>,
+    /// Difference from the period before, in the unit of the value. Absent: one of the two has no value.
+    pub change: Option<f64>,
+    /// The target, in words.
+    pub target: String,
+    /// Whether the target is met. Absent: not known.
+    pub met: Option<bool>,
+    /// How the figure was counted.
+    pub method: String,
+}
+
+fn ratio(part: u64, whole: u64) -> Option<f64> {
+    (whole > 0).then(|| part as f64 / whole as f64)
+}
+
+/// `47m`, `1h 05m`, `3d 02h`; rounded down.
+fn duration(us: u64) -> String {
+    match us / MINUTE_US {
+        0 => format!("{}s", us / 1_000_000),
+        minutes @ ..60 => format!("{minutes}m"),
+        minutes @ ..2_880 => format!("{}h {:02}m", minutes / 60, minutes % 60),
+        minutes => format!("{}d {:02}h", minutes / 1_440, minutes % 1_440 / 60),
+    }
+}
+
+impl AdoptionFigure {
+    /// In the order of the report.
+    pub const ALL: [Self; 5] = [
+        Self::Users,
+        Self::Deployments,
+        Self::Experiments,
+        Self::FirstDeployment,
+        Self::Help,
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Users => "User Adoption",
+            Self::Deployments => "Deployment Adoption",
+            Self::Experiments => "Experiment Adoption",
+            Self::FirstDeployment => "Time to First Deployment",
+            Self::Help => "Help Requests",
+        }
+    }
+
+    pub(super) fn is_percent(self) -> bool {
+        matches!(self, Self::Users | Self::Deployments | Self::Experiments)
+    }
+
+    /// The value that the target names, if it is a fixed one.
+    pub(super) fn target_value(self) -> Option<f64> {
+        match self {
+            Self::Users => Some(USERS_TARGET_PERCENT),
+            Self::FirstDeployment => Some(FIRST_DEPLOYMENT_TARGET_HOURS),
+            Self::Deployments | Self::Experiments | Self::Help => None,
+        }
+    }
+
+    pub(super) fn value(self, counts: &AdoptionCounts) -> Option<f64> {
+        match self {
+            Self::Users => ratio(100 * counts.active_engineers, counts.engineers),
+            Self::Deployments => ratio(100 * counts.platform_deployments, counts.all_deployments()),
+            Self::Experiments => ratio(100 * counts.logged_experiments, counts.all_experiments()),
+            Self::FirstDeployment => counts.median_first_deployment_us.map(hours),
+            Self::Help => ratio(counts.all_help_requests(), counts.active_person_weeks),
+        }
+    }
+
+    /// The value alone: `77%`.
+    pub(super) fn short(self, counts: &AdoptionCounts) -> Option<String> {
+        let value = self.value(counts)?;
+        match self {
+            Self::FirstDeployment => counts.median_first_deployment_us.map(duration),
+            Self::Help => Some(format!("{value:.2}")),
+            _ => Some(format!("{}%", value.round())),
+        }
+    }
+
+    /// What follows the value: its counts, or why there is none.
+    pub(super) fn detail(self, counts: &AdoptionCounts) -> String {
+        let help = counted(counts.all_help_requests(), "request");
+        if self.value(counts).is_none() {
+            return match self {
+                Self::Users => "(the directory has no engineers for this period)".to_owned(),
+                Self::Deployments => "(no deployments are known)".to_owned(),
+                Self::Experiments => "(no experiments are known)".to_owned(),
+                Self::FirstDeployment => "(nobody deployed for the first time)".to_owned(),
+                Self::Help => format!("({help}, nobody was active)"),
+            };
+        }
+        let of = |part: u64, whole: u64, noun: &str| format!("({part}/{whole} {noun})");
+        match self {
+            Self::Users => of(counts.active_engineers, counts.engineers, "engineers"),
+            Self::Deployments => of(
+                counts.platform_deployments,
+                counts.all_deployments(),
+                "deployments",
+            ),
+            Self::Experiments => of(
+                counts.logged_experiments,
+                counts.all_experiments(),
+                "experiments",
+            ),
+            Self::FirstDeployment => format!(
+                "median, {} worst ({})",
+                duration(counts.worst_first_deployment_us.unwrap_or(0)),
+                counted(counts.first_deployments, "first deployment"),
+            ),
+            Self::Help => format!(
+                "per active person and week ({help}, {})",
+                counted(counts.active_person_weeks, "person-week"),
+            ),
+        }
+    }
+
+    fn method(self, counts: &AdoptionCounts) -> String {
+        match self {
+            Self::Users => "Engineers who submitted a run, logged an experiment or asked for a deployment in the \
+                last four weeks, of all who were in the directory (imported, or signed on) in the last week. A login \
+                alone does not count."
+                .to_owned(),
+            Self::Deployments => format!(
+                "Model versions that first answered requests on the platform ({}), of those plus processes that \
+                 reached {SERVICE_HOURS} consecutive hours on a GPU outside it ({}) plus manual entries ({}). \
+                 Long-lived processes outside the platform, older ones included: {}.",
+                counts.platform_deployments,
+                counts.outside_deployments,
+                counts.noted_deployments,
+                counts.outside_services,
+            ),
+            Self::Experiments => format!(
+                "Tracked runs and pipelines ({}), of those plus GPU runs on the platform that logged nothing ({}) \
+                 plus unlogged GPU use outside it ({}) plus manual entries ({}). Outside, consecutive hours of one \
+                 user, command and node are one experiment if they are fewer than {SERVICE_HOURS} and have \
+                 {EXPERIMENT_MINUTES} GPU minutes or more.",
+                counts.logged_experiments,
+                counts.unlogged_runs,
+                counts.outside_experiments,
+                counts.noted_experiments,
+            ),
+            Self::FirstDeployment => "From a person's first login until their first model answered requests, for \
+                everybody who got there in the period or its last four weeks. People who have not deployed yet are \
+                not in it."
+                .to_owned(),
+            Self::Help => format!(
+                "Requests through the platform ({}) plus manual entries ({}), divided by the people who used the \
+                 platform in each week.",
+                counts.help_requests, counts.noted_help_requests,
+            ),
+        }
+    }
+
+    pub(super) fn summary(
+        self,
+        counts: &AdoptionCounts,
+        previous: &AdoptionCounts,
+    ) -> FigureSummary {
+        let value = self.value(counts);
+        let change = value
+            .zip(self.value(previous))
+            .map(|(now, before)| now - before);
+        let (target, met) = match self {
+            Self::Users => (
+                format!("{USERS_TARGET_PERCENT}%"),
+                value.map(|percent| percent >= USERS_TARGET_PERCENT),
+            ),
+            Self::FirstDeployment => (
+                format!("median under {FIRST_DEPLOYMENT_TARGET_HOURS}h"),
+                value.map(|hours| hours < FIRST_DEPLOYMENT_TARGET_HOURS),
+            ),
+            // A figure that cannot get any better meets its target.
+            Self::Deployments | Self::Experiments if value == Some(100.0) => {
+                ("rising".to_owned(), Some(true))
+            }
+            Self::Deployments | Self::Experiments => {
+                ("rising".to_owned(), change.map(|by| by > 0.0))
+            }
+            Self::Help if value == Some(0.0) => ("falling".to_owned(), Some(true)),
+            Self::Help => ("falling".to_owned(), change.map(|by| by < 0.0)),
+        };
+        FigureSummary {
+            figure: self,
+            value,
+            change,
+            target,
+            met,
+            method: self.method(counts),
+        }
+    }
+}
+
+impl FigureSummary {
+    /// `target: 80%, not met`.
+    pub(super) fn verdict(&self) -> String {
+        let met = self
+            .met
+            .map_or("", |met| if met { ", met" } else { ", not met" });
+        format!("target: {}{met}", self.target)
+    }
+
+    /// The change with its sign and one decimal: `+3.3 percentage points`.
+    pub(super) fn change_text(&self) -> String {
+        let Some(change) = self.change else {
+            return "no comparison".to_owned();
+        };
+        let (change, unit) = match self.figure {
+            AdoptionFigure::FirstDeployment => (change, "hours"),
+            // One decimal of the figure itself would hide most changes.
+            AdoptionFigure::Help => (change * 100.0, "per 100 active people"),
+            _ => (change, "percentage points"),
+        };
+        // Adding zero turns -0.0 into 0.0.
+        format!("{:+.1} {unit}", (change * 10.0).round() / 10.0 + 0.0)
+    }
+}

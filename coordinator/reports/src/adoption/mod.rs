@@ -1,0 +1,42 @@
+//! The adoption report: five figures for a week or a quarter, from facts that the coordinator has gathered.
+//!
+//! [`Facts`] go in, a [`PeriodReport`] comes out, and [`markdown`], [`html`] and [`csv`] write it. Every fact counts at
+//! one instant that later events do not move, so the figures of a past week are the same in every later report.
+
+mod counts;
+mod csv;
+mod facts;
+mod figures;
+mod follow_up;
+mod html;
+mod markdown;
+mod outside;
+mod period;
+mod report;
+mod savings;
+#[cfg(test)]
+mod tests;
+
+pub use counts::AdoptionCounts;
+pub use csv::csv;
+pub use facts::{Action, Activity, Engineer, Experiment, Facts, Noted};
+pub use figures::{AdoptionFigure, FigureSummary};
+pub use follow_up::{AbsentPerson, FollowUp, LastTried, UnlinkedUse};
+pub use html::html;
+pub use markdown::markdown;
+pub use outside::{Stretch, stretches};
+pub use period::{Period, PeriodError, date_of, start_us};
+pub use report::{PeriodReport, facts_since_us};
+pub use savings::CostAvoided;
+
+const MINUTE_US: u64 = 60_000_000;
+const HOUR_US: u64 = 60 * MINUTE_US;
+
+fn hours(us: u64) -> f64 {
+    us as f64 / HOUR_US as f64
+}
+
+/// `1 deployment`, `2 deployments`.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,100 @@
+//! Tells experiments from services in the GPU use outside the platform.
+//!
+//! Agents count that use by node, user, command and hour, without process ids. So the unit here is a stretch of
+//! consecutive hours, and its length decides what it was.
+
+use super::{HOUR_US, MINUTE_US};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A stretch of this many hours is a service: longer than training over a weekend.
+pub(super) const SERVICE_HOURS: u64 = 72;
+/// A stretch with fewer GPU minutes is a trial, not an experiment.
+pub(super) const EXPERIMENT_MINUTES: u64 = 10;
+
+/// Consecutive hours in which one user ran one command on the GPUs of one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stretch {
+    /// Operating-system user.
+    pub os_user: String,
+    /// Start of the first hour.
+    since_us: u64,
+    /// GPU time of each hour.
+    gpu_us: Vec<u64>,
+}
+
+/// Splits the GPU time of one user, command and node, by the start of its hour, wherever an hour is missing.
+pub fn stretches(os_user: &str, hours: &BTreeMap<u64, u64>) -> Vec<Stretch> {
+    let mut stretches: Vec<Stretch> = Vec::new();
+    for (hour_us, gpu_us) in hours {
+        match stretches.last_mut() {
+            Some(last) if last.range().end == *hour_us => last.gpu_us.push(*gpu_us),
+            _ => stretches.push(Stretch {
+                os_user: os_user.to_owned(),
+                since_us: *hour_us,
+                gpu_us: vec![*gpu_us],
+            }),
+        }
+    }
+    stretches
+}
+
+impl Stretch {
+    pub(super) fn range(&self) -> Range<u64> {
+        self.since_us..self.since_us + self.gpu_us.len() as u64 * HOUR_US
+    }
+
+    /// GPU time of the hours that start within a range.
+    pub fn gpu_us_in(&self, range: &Range<u64>) -> u64 {
+        let hours = self.range().step_by(HOUR_US as usize).zip(&self.gpu_us);
+        let within = hours.filter(|(hour_us, _)| range.contains(hour_us));
+        within.map(|(_, gpu_us)| gpu_us).sum()
+    }
+
+    /// From the start of the hour that made it a service, to its end.
+    pub(super) fn as_service(&self) -> Option<Range<u64>> {
+        let range = self.since_us + (SERVICE_HOURS - 1) * HOUR_US..self.range().end;
+        (!range.is_empty()).then_some(range)
+    }
+
+    /// The start of its last hour, if it is an experiment. That is known only after a whole hour without it.
+    pub(super) fn as_experiment(&self, now_us: u64) -> Option<u64> {
+        let range = self.range();
+        let has_ended = range.end + HOUR_US <= now_us;
+        let is_trial = self.gpu_us_in(&range) < EXPERIMENT_MINUTES * MINUTE_US;
+        (has_ended && !is_trial && self.as_service().is_none()).then(|| range.end - HOUR_US)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_length_of_a_stretch_decides_what_it_is() {
+        let busy = |hours: Range<u64>, minutes: u64| {
+            hours.map(move |hour| (hour * HOUR_US, minutes * MINUTE_US))
+        };
+        let hours = busy(0..1, 9)
+            .chain(busy(2..4, 5))
+            .chain(busy(10..81, 60))
+            .chain(busy(100..172, 60))
+            .chain(busy(199..200, 60));
+        let found = stretches("eng-01", &hours.collect());
+        let kinds = found.iter().map(|stretch| {
+            let experiment = stretch.as_experiment(200 * HOUR_US + 1);
+            let service = stretch.as_service().map(|range| range.start);
+            [experiment, service].map(|at_us| at_us.map(|at_us| at_us / HOUR_US))
+        });
+        assert_eq!(
+            kinds.collect::<Vec<_>>(),
+            [
+                [None, None],
+                [Some(3), None],
+                [Some(80), None],
+                [None, Some(171)],
+                [None, None],
+            ]
+        );
+    }
+}

@@ -1,0 +1,261 @@
+//! The raw events of a made-up company in Berlin, from July 2026 on. Its people are `eng-01` to `eng-30`.
+
+pub const MINUTE: u64 = 60_000_000;
+pub const HOUR: u64 = 60 * MINUTE;
+pub const DAY: u64 = 24 * HOUR;
+pub const WEEKS: i64 = 26;
+/// People of the first import. 27 and 28 are imported later, 29 and 30 only sign on.
+pub const FOUNDERS: u64 = 26;
+
+/// The start of a week. Week 0 is 2026-W28, and summer time ends in week 15.
+pub fn monday(week: i64) -> u64 {
+    // 2026-07-05T22:00Z.
+    let first = 1_783_288_800_000_000_u64;
+    first.saturating_add_signed(week * 7 * DAY as i64) + if week > 15 { HOUR } else { 0 }
+}
+
+pub fn user(person: u64) -> String {
+    format!("eng-{person:02}")
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Entered {
+    Deployments,
+    Experiments,
+    Help,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Event {
+    /// The founders are imported.
+    Found,
+    /// The coordinators begin to write the audit in its newer form.
+    Upgrade,
+    Hire(u64),
+    Leave(u64),
+    SignOn(u64),
+    Login(u64),
+    /// A request for help through the platform.
+    Ask(u64),
+    Run {
+        person: u64,
+        id: usize,
+        gpu_milli: u32,
+        minutes: u64,
+        logs: bool,
+    },
+    RunEnds {
+        id: usize,
+    },
+    /// A script that the platform did not start logs to it.
+    Track(u64),
+    /// A run of another tracking server is imported.
+    ImportRun(u64),
+    Deploy {
+        person: u64,
+        version: u64,
+    },
+    /// The validation of a deployment ends, and if it works its replicas answer.
+    Validated {
+        person: u64,
+        version: u64,
+        works: bool,
+    },
+    /// A process on a GPU outside the platform begins, at a full hour.
+    Outside {
+        person: u64,
+        hours: u64,
+        minutes_an_hour: u64,
+    },
+    /// An agent reports one hour of such a process.
+    OutsideHour {
+        person: u64,
+        command: String,
+        hour_us: u64,
+        gpu_us: u64,
+    },
+    Note {
+        what: Entered,
+        count: u32,
+        is_mistake: bool,
+    },
+}
+
+struct Story {
+    seed: u64,
+    events: Vec<(u64, Event)>,
+}
+
+impl Story {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.seed = self
+            .seed
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (self.seed >> 33) % bound
+    }
+
+    /// A minute of a week, often at one of its edges.
+    fn moment(&mut self, week: i64) -> u64 {
+        match self.below(10) {
+            0 => monday(week),
+            1 => monday(week + 1) - MINUTE,
+            _ => monday(week) + self.below(7 * 24 * 60) * MINUTE,
+        }
+    }
+
+    fn add(&mut self, at_us: u64, event: Event) {
+        self.events.push((at_us, event));
+    }
+
+    fn deploy(&mut self, at_us: u64, person: u64, version: u64) {
+        let (works, takes_us) = (self.below(4) > 0, (3 + self.below(20)) * MINUTE);
+        self.add(at_us, Event::Deploy { person, version });
+        self.add(
+            at_us + takes_us,
+            Event::Validated {
+                person,
+                version,
+                works,
+            },
+        );
+    }
+
+    fn work(&mut self, person: u64, week: i64) {
+        for _ in 0..self.below(3) {
+            let (at_us, id, minutes) = (self.moment(week), self.events.len(), 5 + self.below(900));
+            let gpu_milli = [0, 500, 1_000][self.below(3) as usize];
+            let logs = self.below(4) > 0;
+            self.add(
+                at_us,
+                Event::Run {
+                    person,
+                    id,
+                    gpu_milli,
+                    minutes,
+                    logs,
+                },
+            );
+            self.add(at_us + minutes * MINUTE, Event::RunEnds { id });
+        }
+        let at_us = self.moment(week);
+        match self.below(12) {
+            0 | 1 => self.add(at_us, Event::Track(person)),
+            2 => self.add(at_us, Event::Login(person)),
+            5 => self.add(at_us, Event::Ask(person)),
+            // Versions repeat: some are deployed a second time.
+            3 | 4 => {
+                let (version, day) = (1 + self.below(4), 3 + self.below(3));
+                self.deploy(monday(week) + day * DAY, person, version);
+            }
+            _ => {}
+        }
+    }
+
+    fn outside(&mut self, person: u64, week: i64, is_user: bool) {
+        let at_us = self.moment(week) / HOUR * HOUR;
+        let hours = [1, 1, 2, 3, 5, 9, 14, 30, 71, 72, 400][self.below(11) as usize];
+        let minutes_an_hour = [3, 10, 60][self.below(3) as usize];
+        self.add(
+            at_us,
+            Event::Outside {
+                person,
+                hours,
+                minutes_an_hour,
+            },
+        );
+        for hour_us in (0..hours).map(|hour| at_us + hour * HOUR) {
+            let (command, gpu_us) = (format!("train-{week}"), minutes_an_hour * MINUTE);
+            self.add(
+                hour_us + HOUR,
+                Event::OutsideHour {
+                    person,
+                    command,
+                    hour_us,
+                    gpu_us,
+                },
+            );
+        }
+        if is_user && self.below(2) == 0 {
+            self.add(at_us + MINUTE, Event::Track(person));
+        }
+    }
+
+    fn person(&mut self, person: u64) {
+        let hired = if person > FOUNDERS {
+            2 * (person as i64 - 23)
+        } else {
+            0
+        };
+        let leaves = match person {
+            3 => 17,
+            24 => 12,
+            _ => WEEKS,
+        };
+        match person {
+            27 | 28 => self.add(monday(hired) + 9 * HOUR, Event::Hire(person)),
+            29 | 30 => self.add(monday(hired) + 9 * HOUR, Event::SignOn(person)),
+            _ => {}
+        }
+        if leaves < WEEKS {
+            self.add(monday(leaves) + 2 * DAY, Event::Leave(person));
+        }
+        // Every seventh person never comes, and every ninth gives up, so long ago that no report has the runs.
+        let gives_up = person.is_multiple_of(9);
+        let comes = match person {
+            _ if person.is_multiple_of(7) => WEEKS,
+            _ if gives_up || person > FOUNDERS => hired,
+            _ => self.below(22) as i64,
+        };
+        for week in hired..leaves {
+            let is_user = week >= comes && !(gives_up && week > comes + 3);
+            if week == comes {
+                let at_us = monday(week) + 10 * HOUR;
+                // One person has a token in the environment and never logs in.
+                if person != 5 {
+                    self.add(at_us, Event::Login(person));
+                }
+                let after_us = (10 + self.below(200)) * MINUTE;
+                self.deploy(at_us + after_us, person, 1);
+            }
+            if is_user {
+                self.work(person, week);
+            }
+            if self.below(if is_user { 10 } else { 3 }) == 0 {
+                self.outside(person, week, is_user);
+            }
+        }
+    }
+}
+
+/// All events, in the order of time.
+pub fn events() -> Vec<(u64, Event)> {
+    let mut story = Story {
+        seed: 30,
+        events: vec![
+            (monday(0) - HOUR, Event::Found),
+            (monday(4), Event::Upgrade),
+        ],
+    };
+    (1..=30).for_each(|person| story.person(person));
+    for week in 0..WEEKS {
+        for what in [Entered::Deployments, Entered::Experiments, Entered::Help] {
+            let (at_us, count) = (story.moment(week), story.below(4) as u32);
+            let is_mistake = story.below(6) == 0;
+            if count > 0 {
+                story.add(
+                    at_us,
+                    Event::Note {
+                        what,
+                        count,
+                        is_mistake,
+                    },
+                );
+            }
+        }
+        let at_us = story.moment(week);
+        story.add(at_us, Event::ImportRun(7));
+    }
+    story.events.sort_by_key(|(at_us, _)| *at_us);
+    story.events
+}

@@ -1,0 +1,122 @@
+//! What the adoption report reads: logins and deployments from the audit, tracked runs, and GPU use outside the platform.
+
+use crate::database::column;
+use crate::error::TrackingError;
+use crate::store::Tracking;
+use coordinator_core::model::without_tenant;
+use futures::TryStreamExt as _;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Tracked runs that a script has opened: no nested ones, and none copied from another tracking server.
+const LOGGED: &str = "FROM tracked_run r WHERE parent IS NULL AND status <> 'unknown' AND NOT EXISTS \
+    (SELECT 1 FROM run_tag t WHERE t.run_id = r.id AND t.name = 'platform.import.origin')";
+
+/// Logins and deployments since the platform was installed, each as user and time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Milestones {
+    /// Logins.
+    pub logins: Vec<(String, u64)>,
+    /// Requests for a deployment.
+    pub requests: Vec<(String, u64)>,
+    /// When each model version first answered requests, with the user who had last asked for it.
+    pub deployments: Vec<(String, u64)>,
+}
+
+/// A tracked run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoggedRun {
+    /// Its id.
+    pub run: String,
+    /// Who logged it.
+    pub user: String,
+    /// When it started.
+    pub started_us: u64,
+}
+
+/// GPU time by operating-system user, command and node, and then by the start of the hour.
+pub type OffPlatformHours = BTreeMap<(String, String, String), BTreeMap<u64, u64>>;
+
+impl Tracking {
+    /// Reads the whole audit once. The state has only the latest deployment of each version.
+    pub async fn milestones(&self) -> Result<Milestones, TrackingError> {
+        let rows: Vec<(i64, String, String, String)> = self
+            .read()
+            .await?
+            .query(
+                // The second pattern is the detail as earlier releases wrote it.
+                "SELECT at_us, actor, action, subject FROM audit \
+                 WHERE action IN ('user.login', 'deployment.deploy') OR (action = 'release.step' \
+                 AND (detail LIKE '{\"phase\":\"staged\"%' OR detail LIKE 'phase=staged%')) ORDER BY sequence",
+            )
+            .fetch_all()
+            .await?;
+        let mut found = Milestones::default();
+        let (mut asked_by, mut served) = (BTreeMap::new(), BTreeSet::new());
+        for (at_us, actor, action, subject) in rows {
+            let at_us = at_us as u64;
+            match action.as_str() {
+                "user.login" => found.logins.push((subject, at_us)),
+                "deployment.deploy" => {
+                    let user = without_tenant(&actor).trim_start_matches("user:");
+                    found.requests.push((user.to_owned(), at_us));
+                    asked_by.insert(subject, user.to_owned());
+                }
+                _ => {
+                    if let Some(user) = asked_by.get(&subject)
+                        && served.insert(subject)
+                    {
+                        found.deployments.push((user.clone(), at_us));
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The tracked runs that started at `since_us` or later. Of earlier runs outside the platform, each user's last one
+    /// is added, with an empty id.
+    pub async fn logged_runs(&self, since_us: u64) -> Result<Vec<LoggedRun>, TrackingError> {
+        let statement = format!(
+            "SELECT run, user_name, started_us {LOGGED} AND started_us >= $1 UNION ALL \
+             SELECT '', user_name, MAX(started_us) {LOGGED} AND started_us < $1 AND run NOT LIKE 'run-%' \
+             GROUP BY user_name"
+        );
+        let rows: Vec<(String, String, i64)> = self
+            .read()
+            .await?
+            .query(sqlx::AssertSqlSafe(statement))
+            .bind(column(since_us))
+            .fetch_all()
+            .await?;
+        let logged = |(run, user, started_us): (String, String, i64)| LoggedRun {
+            run,
+            user,
+            started_us: started_us as u64,
+        };
+        Ok(rows.into_iter().map(logged).collect())
+    }
+
+    /// GPU use outside the platform in the hours that began within a window.
+    pub async fn off_platform_hours(
+        &self,
+        since_us: u64,
+        until_us: u64,
+    ) -> Result<OffPlatformHours, TrackingError> {
+        let mut snapshot = self.read().await?;
+        let mut rows = snapshot
+            .query(
+                "SELECT user_name, command, node, hour_us, gpu_us FROM off_platform \
+                 WHERE hour_us >= $1 AND hour_us < $2",
+            )
+            .bind(column(since_us))
+            .bind(column(until_us))
+            .fetch::<(String, String, String, i64, i64)>();
+        let mut hours = OffPlatformHours::new();
+        while let Some((user, command, node, hour_us, gpu_us)) = rows.try_next().await? {
+            let series = hours.entry((user, command, node)).or_default();
+            // An agent that restarts within an hour begins a second count.
+            *series.entry(hour_us as u64).or_default() += gpu_us as u64;
+        }
+        Ok(hours)
+    }
+}
