@@ -123,7 +123,7 @@ pub enum Command {
     /// Files that runs have kept
     #[command(subcommand)]
     Artifacts(Artifacts),
-    /// What was spent, by team, project, user, model, tenant or run
+    /// What was spent, by team, project, user, model, tenant, run or month; files for finance
     Cost(Cost),
     /// How much of the GPUs' time is runs of the platform, and who uses them beside it
     Adoption(Adoption),

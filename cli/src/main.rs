@@ -22,6 +22,7 @@ mod priorities;
 mod snapshots;
 mod templates;
 mod terminal;
+mod time_zone;
 
 use args::{Cli, Command};
 use clap::{CommandFactory, Parser};

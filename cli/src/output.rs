@@ -11,6 +11,7 @@ mod paint;
 pub mod plan;
 pub mod plot;
 pub mod registry;
+pub mod sheet;
 pub mod simulated;
 pub mod spec;
 pub mod tables;

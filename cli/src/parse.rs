@@ -1,10 +1,12 @@
 //! Values as people write them: `20G`, `2h30m`, `0.5`, `team=nlp`. Pure functions; each refusal says
 //! the value, what is allowed, and what to write instead.
 
+pub mod months;
 pub mod serving;
 
 use crate::detect::Framework;
 use crate::failure::Failure;
+use coordinator_core::model::Zone;
 use platform_proto::http::{DisconnectSpec, Warning, WarningSignal};
 use platform_proto::images::ImageName;
 use std::time::Duration;
@@ -36,7 +38,8 @@ const DURATION_UNITS: &[(&str, u64)] = &[
 ];
 
 const SIZE_ALLOWED: &str = "a number and a unit: 512M, 20G, 1.5G, 80GiB, 1T";
-const MOMENTS_ALLOWED: &str = "2026-11-01, 2026-11-01T08:30 (UTC), 2026-11-01T08:30+01:00";
+const MOMENTS_ALLOWED: &str =
+    "2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone), 2026-11-01T08:30+01:00";
 const DURATION_ALLOWED: &str = "numbers and units: 30s, 90m, 2h, 1h30m, 7d";
 
 /// A size in bytes.
@@ -326,53 +329,76 @@ pub fn environment_name(key: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A moment, in microseconds since the epoch: `7d` means so long before `now_us`, and what else it may be is
-/// [`utc_moment_us`]'s.
-pub fn moment_us(text: &str, now_us: u64) -> Result<u64, Failure> {
+/// A moment, in microseconds since the epoch: `7d` means so long before `now_us`, anything else is read by [`date_us`].
+pub fn moment_us(text: &str, now_us: u64, zone: &Zone) -> Result<u64, Failure> {
     if let Ok(ms) = duration_ms(text) {
         return Ok(now_us.saturating_sub(ms.saturating_mul(1000)));
     }
-    on_the_calendar_us(text).ok_or_else(|| {
+    on_the_calendar_us(text, zone).ok_or_else(|| {
         Failure::usage(format!("`{text}` is neither a duration nor a date"))
             .allowed(format!("7d, 12h, {MOMENTS_ALLOWED}"))
     })
 }
 
-/// A date or a time, in microseconds since the epoch: in UTC unless it says its zone, whatever the reader's own, for
-/// budgets, prices and reports are counted on one calendar.
-pub fn utc_moment_us(text: &str) -> Result<u64, Failure> {
-    on_the_calendar_us(text)
+/// A month, a date or a time, in microseconds since the epoch. Without an offset it is in the platform's time zone and
+/// not the user's, because budgets, prices and reports have one calendar.
+pub fn date_us(text: &str, zone: &Zone) -> Result<u64, Failure> {
+    on_the_calendar_us(text, zone)
         .ok_or_else(|| Failure::usage(format!("`{text}` is not a date")).allowed(MOMENTS_ALLOWED))
 }
 
-fn on_the_calendar_us(text: &str) -> Option<u64> {
-    let trimmed = text.trim();
-    let microseconds = match trimmed.parse::<jiff::Timestamp>() {
-        Ok(timestamp) => timestamp,
-        Err(_) => {
-            // As reports print it.
-            let plain = trimmed.strip_suffix("UTC").unwrap_or(trimmed).trim_end();
-            // A parser of dates alone skips the time behind one, and one of times a zone.
-            let is_plain = |letter: char| letter.is_ascii_digit() || "-:. T".contains(letter);
-            let has_offset = plain
-                .bytes()
-                .skip("2026-11-01".len())
-                .any(|byte| byte == b'-');
-            if has_offset || !plain.chars().all(is_plain) {
-                return None;
-            }
-            let time: jiff::civil::DateTime = plain.parse().ok()?;
-            time.to_zoned_datetime(jiff::tz::TimeZone::UTC)
-                .ok()?
-                .timestamp()
-        }
-    };
-    u64::try_from(microseconds.as_microsecond()).ok()
+fn on_the_calendar_us(text: &str, zone: &Zone) -> Option<u64> {
+    let text = text.trim();
+    if let Ok(timestamp) = text.parse::<jiff::Timestamp>() {
+        return u64::try_from(timestamp.as_microsecond()).ok();
+    }
+    // As reports print it.
+    if let Some(plain) = text.strip_suffix("UTC") {
+        return local_us(plain.trim_end());
+    }
+    let plain = text.strip_suffix(zone.label()).unwrap_or(text);
+    Some(zone.moment_us(local_us(plain.trim_end())?))
 }
 
-/// Checks the text of a moment at parse time; the clock is read later, once.
+/// A date or time without a zone, in microseconds since 1970-01-01 00:00 on the same clock.
+fn local_us(text: &str) -> Option<u64> {
+    if let Some(first) = coordinator::calendar::parse_month(text) {
+        return Some(first.start_us());
+    }
+    // A parser of dates alone skips the time behind one, and one of times a zone.
+    let is_plain = |letter: char| letter.is_ascii_digit() || "-:. T".contains(letter);
+    let has_offset = text
+        .bytes()
+        .skip("2026-11-01".len())
+        .any(|byte| byte == b'-');
+    if has_offset || !text.chars().all(is_plain) {
+        return None;
+    }
+    let time: jiff::civil::DateTime = text.parse().ok()?;
+    let time = time.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?;
+    u64::try_from(time.timestamp().as_microsecond()).ok()
+}
+
+/// Checks the text of a moment at parse time; the clock and the time zone are read later.
 pub fn moment_text(text: &str) -> Result<String, Failure> {
-    moment_us(text, u64::MAX).map(|_| text.to_owned())
+    moment_us(text, u64::MAX, &any_zone(text)).map(|_| text.to_owned())
+}
+
+/// The same for a date.
+pub fn date_text(text: &str) -> Result<String, Failure> {
+    date_us(text, &any_zone(text)).map(|_| text.to_owned())
+}
+
+/// A zone with the name that a text ends in, as `Europe/Berlin`: whether that is the platform's is checked later.
+fn any_zone(text: &str) -> Zone {
+    let last = text.trim().rsplit_once(' ').map(|(_, last)| last);
+    Zone {
+        name: last
+            .filter(|last| last.contains('/'))
+            .unwrap_or_default()
+            .to_owned(),
+        offsets: Vec::new(),
+    }
 }
 
 /// `MODEL=SIZE`, for caps.
@@ -660,7 +686,8 @@ mod tests {
     #[test]
     fn a_moment_is_a_duration_ago_or_a_time_in_utc() {
         const DAY_S: u64 = 86_400;
-        assert_eq!(moment_us("1d", 86_400_000_000 + 5).unwrap(), 5);
+        let utc = &Zone::default();
+        assert_eq!(moment_us("1d", 86_400_000_000 + 5, utc).unwrap(), 5);
         for (text, seconds) in [
             ("1970-01-02", DAY_S),
             ("1970-01-02T00:07", DAY_S + 420),
@@ -672,8 +699,12 @@ mod tests {
             ("1970-01-02T01:07+01:00", DAY_S + 420),
             ("1970-01-01T19:07:00-05:00", DAY_S + 420),
         ] {
-            assert_eq!(moment_us(text, 0).unwrap(), seconds * 1_000_000, "{text}");
-            assert_eq!(utc_moment_us(text).unwrap(), seconds * 1_000_000, "{text}");
+            assert_eq!(
+                moment_us(text, 0, utc).unwrap(),
+                seconds * 1_000_000,
+                "{text}"
+            );
+            assert_eq!(date_us(text, utc).unwrap(), seconds * 1_000_000, "{text}");
         }
         for wrong in [
             "yesterday",
@@ -685,10 +716,10 @@ mod tests {
             "1969-12-31",
             "",
         ] {
-            assert!(moment_us(wrong, 0).is_err(), "{wrong}");
-            assert!(utc_moment_us(wrong).is_err(), "{wrong}");
+            assert!(moment_us(wrong, 0, utc).is_err(), "{wrong}");
+            assert!(date_us(wrong, utc).is_err(), "{wrong}");
         }
-        assert!(utc_moment_us("7d").is_err());
+        assert!(date_us("7d", utc).is_err());
     }
 
     #[test]

@@ -248,13 +248,17 @@ fn tables_of_the_platform() {
         "quotas_list",
         views::quotas(&[quota(), without_line], PLAIN)
     );
-    insta::assert_snapshot!("budgets", views::budgets(&[budget(), tag_budget()], PLAIN));
-    insta::assert_snapshot!("budgets_none", views::budgets(&[], PLAIN));
-    insta::assert_snapshot!("budget_show", views::budget(&budget()));
-    insta::assert_snapshot!("budget_set_dry_run", views::budget(&tag_budget()));
+    let utc = &coordinator_core::model::Zone::default();
+    insta::assert_snapshot!(
+        "budgets",
+        views::budgets(&[budget(), tag_budget()], utc, PLAIN)
+    );
+    insta::assert_snapshot!("budgets_none", views::budgets(&[], utc, PLAIN));
+    insta::assert_snapshot!("budget_show", views::budget(&budget(), utc));
+    insta::assert_snapshot!("budget_set_dry_run", views::budget(&tag_budget(), utc));
     insta::assert_snapshot!("quotas_set_dry_run", views::preempts(&[preempted()]));
-    insta::assert_snapshot!("policy_show", views::policy(&policy()));
-    insta::assert_snapshot!("cost_table", views::cost(&cost(), PLAIN));
+    insta::assert_snapshot!("policy_show", views::policy(&policy(), utc));
+    insta::assert_snapshot!("cost_table", views::cost(&cost(), utc, PLAIN));
     insta::assert_snapshot!("cost_csv", views::cost_csv(&cost()));
     insta::assert_snapshot!("adoption_table", views::adoption(&adoption(), PLAIN));
     insta::assert_snapshot!("adoption_csv", views::adoption_csv(&adoption()));

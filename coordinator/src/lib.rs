@@ -8,7 +8,7 @@ mod adoption;
 mod api;
 pub mod backup;
 mod blobs;
-mod calendar;
+pub mod calendar;
 mod convert_agent;
 mod cron;
 pub mod driver;

@@ -14,6 +14,7 @@ mod budgets;
 mod cluster;
 mod decisions;
 mod deployments;
+mod finance;
 mod history;
 mod nodes;
 pub mod number;
@@ -37,6 +38,7 @@ pub use budgets::*;
 pub use cluster::*;
 pub use decisions::*;
 pub use deployments::*;
+pub use finance::*;
 pub use history::*;
 pub use nodes::*;
 pub use outlook::*;
@@ -56,6 +58,7 @@ pub use platform_spec::{
     ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
 pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
+pub use platform_spec::{FinancePolicy, SharedCost};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -9,6 +9,7 @@ pub const FEATURE_LEVEL: u32 = 13;
 
 mod audit;
 mod events;
+mod finance;
 pub mod journal;
 mod launch;
 mod runs;
@@ -19,6 +20,7 @@ mod warning;
 
 pub use audit::AuditEntry;
 pub use events::{CalendarEntry, CalendarKind, Repeat};
+pub use finance::{FinancePolicy, SharedCost};
 pub use launch::{LaunchOptions, check_function_name};
 pub use runs::RunPolicy;
 pub use schedules::{CronTrigger, DataTrigger, Missed, Overlap, Triggers};

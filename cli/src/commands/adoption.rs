@@ -24,7 +24,7 @@ Examples:
 pub struct Adoption {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (UTC)
+    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
     #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = parse::moment_text)]
     pub since: String,
     /// Until when [default: now]
@@ -55,7 +55,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Adoption) -> Outcome 
 
 /// Prints how much of the GPUs' time was runs.
 async fn gpu_time(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
-    let (since_us, until_us) = cost::window(&args.since, args.until.as_deref())?;
+    let (since_us, until_us) = cost::window(client, &args.since, args.until.as_deref()).await?;
     let query = [
         ("since_us", Some(since_us.to_string())),
         ("until_us", Some(until_us.to_string())),

@@ -8,6 +8,7 @@ use crate::client::{Client, with_query};
 use crate::failure::{Failure, exit};
 use crate::output::{Printer, amounts, audited};
 use crate::parse;
+use crate::time_zone;
 use clap::{Args, Subcommand, ValueEnum};
 use platform_proto::http::{AuditPage, FromBooks};
 use verify::{PAGE, verify};
@@ -67,7 +68,7 @@ pub struct Which {
     /// Only what was done to this one: run-17, a node, a tenant
     #[arg(long, value_name = "SUBJECT")]
     pub subject: Option<String>,
-    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (UTC)
+    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
     #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
     pub since: Option<String>,
     /// Until when [default: now]
@@ -99,19 +100,20 @@ pub async fn run(client: &Client, printer: &Printer, verb: Audit) -> Outcome {
 
 impl Which {
     /// As query parameters.
-    fn query(&self) -> Result<Vec<(&'static str, Option<String>)>, Failure> {
+    async fn query(&self, client: &Client) -> Result<Vec<(&'static str, Option<String>)>, Failure> {
         let now_us = amounts::now_us();
-        let moment = |text: &Option<String>| -> Result<Option<String>, Failure> {
-            let moment = text.as_deref().map(|text| parse::moment_us(text, now_us));
-            Ok(moment.transpose()?.map(|us| us.to_string()))
-        };
-        Ok(vec![
+        let mut query = vec![
             ("actor", self.actor.clone()),
             ("action", self.action.clone()),
             ("subject", self.subject.clone()),
-            ("since_us", moment(&self.since)?),
-            ("until_us", moment(&self.until)?),
-        ])
+        ];
+        for (name, text) in [("since_us", &self.since), ("until_us", &self.until)] {
+            if let Some(text) = text {
+                let at_us = time_zone::moment_us(client, text, now_us).await?;
+                query.push((name, Some(at_us.to_string())));
+            }
+        }
+        Ok(query)
     }
 }
 
@@ -122,7 +124,7 @@ async fn list(
     limit: u32,
     before: Option<u64>,
 ) -> Outcome {
-    let mut query = which.query()?;
+    let mut query = which.query(client).await?;
     query.push(("limit", Some(limit.to_string())));
     query.push(("before", before.map(|before| before.to_string())));
     let page: FromBooks<AuditPage> = client.get(&with_query("/v1/audit", &query)).await?;
@@ -135,7 +137,7 @@ async fn list(
 
 /// Reads page by page, so that a year needs no more memory than a day.
 async fn export(client: &Client, printer: &Printer, which: &Which, format: Format) -> Outcome {
-    let filter = which.query()?;
+    let filter = which.query(client).await?;
     let as_csv = format == Format::Csv && !printer.json;
     if as_csv {
         printer.text(audited::CSV_HEAD);

@@ -5,6 +5,7 @@ use crate::client::{Client, escape};
 use crate::failure::{Failure, exit};
 use crate::output::{Printer, amounts, views};
 use crate::parse;
+use crate::time_zone;
 use clap::{Args, Subcommand};
 use http::Method;
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetTag, BudgetView};
@@ -56,7 +57,7 @@ pub struct Set {
     /// What may be spent in a period, in the policy's currency
     #[arg(long = "amount", value_name = "MONEY", value_parser = parse::money_micro)]
     pub amount_micro: Option<u64>,
-    /// Period of the UTC calendar; once: from now on, without end [default: month]
+    /// Period in the platform's time zone; once: from now on, without end [default: month]
     #[arg(long, value_name = "PERIOD", value_parser = ["week", "month", "quarter", "once"])]
     pub period: Option<String>,
     /// Warn from this much of the amount on, in percent [default: 80]
@@ -85,14 +86,16 @@ pub async fn run(client: &Client, printer: &Printer, verb: Budgets) -> Outcome {
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: BudgetList = client.get("/v1/budgets").await?;
-    printer.result(&list, |paint| views::budgets(&list.budgets, paint))?;
+    let zone = time_zone::of_platform(client).await?;
+    printer.result(&list, |paint| views::budgets(&list.budgets, &zone, paint))?;
     Ok(exit::DONE)
 }
 
 async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
     let list: BudgetList = client.get("/v1/budgets").await?;
     let budget = find(&list, name).ok_or_else(|| absent(&list, name))?;
-    printer.result(budget, |_| views::budget(budget))?;
+    let zone = time_zone::of_platform(client).await?;
+    printer.result(budget, |_| views::budget(budget, &zone))?;
     Ok(exit::DONE)
 }
 
@@ -111,8 +114,9 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     let list: BudgetList = client.get("/v1/budgets").await?;
     let request = changed(find(&list, &name), args)?;
     let path = format!("/v1/budgets/{}", escape(&name));
+    let zone = time_zone::of_platform(client).await?;
     let budget: BudgetView = client.change(Method::PUT, &path, &request).await?;
-    printer.result(&budget, |_| views::budget(&budget))?;
+    printer.result(&budget, |_| views::budget(&budget, &zone))?;
     if dry_run {
         printer.note("nothing was changed");
     }

@@ -1,36 +1,62 @@
 //! `platform cost`.
 
+mod finance;
+
 use super::Outcome;
 use crate::client::{Client, with_query};
 use crate::failure::{Failure, exit};
+use crate::output::sheet::{self, Sheet};
 use crate::output::{Paint, Printer, amounts, views};
-use crate::parse;
+use crate::parse::{self, months};
+use crate::time_zone;
 use clap::{Args, ValueEnum};
 use platform_proto::http::{CostReport, FromBooks};
 use serde::Serialize;
+use std::io::IsTerminal as _;
 
 const EXAMPLES: &str = "\
 Examples:
   platform cost                                 the last 30 days by team
   platform cost --by project --since 7d
-  platform cost --by run --since 2026-11-01 --until 2026-12-01 --format csv > november.csv";
+  platform cost --by month --since 2026-07
+  platform cost --by run --month 2026-11 --format spreadsheet > november.csv
+  platform cost export --format focus --month 2026-11 > focus.csv";
 
 /// `platform cost`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub struct Cost {
-    /// tenant, team, project, user, model, run, or any tag key
+    /// What finance asks for.
+    #[command(subcommand)]
+    pub finance: Option<finance::Finance>,
+    /// tenant, team, project, user, model, run, month, day, or any tag key (also as tag:KEY)
     #[arg(long, value_name = "KEY", default_value = "team")]
     pub by: String,
-    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (UTC)
+    /// From when: 7d, 12h, 2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
     #[arg(long, value_name = "WHEN", default_value = "30d", value_parser = parse::moment_text)]
     pub since: String,
     /// Until when [default: now]
     #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
     pub until: Option<String>,
+    /// One month: 2026-11, last, this
+    #[arg(long, value_name = "MONTH", value_parser = months::choice, conflicts_with_all = ["since", "until"])]
+    pub month: Option<months::MonthChoice>,
     /// How to print it
     #[arg(long, value_name = "FORMAT", default_value = "table")]
-    pub format: ReportFormat,
+    pub format: CostFormat,
+}
+
+/// How to print costs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum CostFormat {
+    /// For people.
+    Table,
+    /// For programs.
+    Json,
+    /// Plain CSV, for programs.
+    Csv,
+    /// A CSV file that spreadsheets open right in any country.
+    Spreadsheet,
 }
 
 /// How to print a report.
@@ -44,21 +70,42 @@ pub enum ReportFormat {
     Csv,
 }
 
-/// Prints what was spent between two moments.
+/// Prints what was spent between two moments, or runs a subcommand.
 pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
-    let (since_us, until_us) = window(&args.since, args.until.as_deref())?;
+    if let Some(verb) = args.finance {
+        return finance::run(client, printer, verb).await;
+    }
+    let zone = time_zone::of_platform(client).await?;
+    let (since_us, until_us) = match args.month {
+        Some(month) => zone.month(month.date(&zone, amounts::now_us())),
+        None => window(client, &args.since, args.until.as_deref()).await?,
+    };
     let path = path(&args.by, since_us, until_us);
     let report: FromBooks<CostReport> = client.get(&path).await?;
-    let text = |paint| views::cost(&report.report, paint);
-    print(printer, args.format, &report, text, views::cost_csv)?;
+    let text = |paint| views::cost(&report.report, &zone, paint);
+    print_costs(
+        printer,
+        args.format,
+        &report,
+        text,
+        views::cost_csv,
+        views::cost_sheet,
+    )?;
     Ok(exit::DONE)
 }
 
 /// From when until when a report is asked for, in microseconds.
-pub fn window(since: &str, until: Option<&str>) -> Result<(u64, u64), Failure> {
+pub async fn window(
+    client: &Client,
+    since: &str,
+    until: Option<&str>,
+) -> Result<(u64, u64), Failure> {
     let now_us = amounts::now_us();
-    let since_us = parse::moment_us(since, now_us)?;
-    let until_us = until.map_or(Ok(now_us), |until| parse::moment_us(until, now_us))?;
+    let since_us = time_zone::moment_us(client, since, now_us).await?;
+    let until_us = match until {
+        Some(until) => time_zone::moment_us(client, until, now_us).await?,
+        None => now_us,
+    };
     if since_us >= until_us {
         return Err(Failure::usage(format!(
             "--since {since} is not before --until {}",
@@ -66,6 +113,38 @@ pub fn window(since: &str, until: Option<&str>) -> Result<(u64, u64), Failure> {
         )));
     }
     Ok((since_us, until_us))
+}
+
+/// As [`print`], and as a spreadsheet.
+fn print_costs<T: Serialize>(
+    printer: &Printer,
+    format: CostFormat,
+    books: &FromBooks<T>,
+    text: impl FnOnce(Paint) -> String,
+    csv: impl FnOnce(&T) -> String,
+    table: fn(&T) -> Sheet,
+) -> Result<(), Failure> {
+    let format = match format {
+        CostFormat::Spreadsheet if !printer.json => {
+            to_file_only("a spreadsheet", "> costs.csv")?;
+            printer.bytes(&sheet::spreadsheet(&table(&books.report)));
+            printer.missing(books.missing.as_ref());
+            return Ok(());
+        }
+        CostFormat::Json | CostFormat::Spreadsheet => ReportFormat::Json,
+        CostFormat::Table => ReportFormat::Table,
+        CostFormat::Csv => ReportFormat::Csv,
+    };
+    print(printer, format, books, text, csv)
+}
+
+/// Refuses to print what a terminal cannot show.
+fn to_file_only(what: &str, how: &str) -> Result<(), Failure> {
+    if std::io::stdout().is_terminal() {
+        let failure = Failure::usage(format!("{what} cannot be shown in a terminal"));
+        return Err(failure.hint(format!("write it to a file with: {how}")));
+    }
+    Ok(())
 }
 
 /// Prints a report in the format asked for; `--json` goes before it.

@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::commands::runs::logs::{self, Logs};
 use crate::failure::{Failure, exit};
 use crate::output::{Printer, amounts, views};
-use crate::parse;
+use crate::time_zone;
 use clap::{Args, Subcommand};
 use http::Method;
 use platform_proto::http::{
@@ -53,7 +53,7 @@ Examples:
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
-        /// From then on: 1h, 2026-11-01, 2026-11-01T08:30 (UTC)
+        /// From then on: 1h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
         #[arg(long, value_name = "WHEN", default_value = "1h")]
         since: String,
         /// Just then
@@ -252,7 +252,7 @@ async fn traffic(
     at: Option<&str>,
 ) -> Outcome {
     let now_us = amounts::now_us();
-    let since_us = parse::moment_us(at.unwrap_or(since), now_us)?;
+    let since_us = time_zone::moment_us(client, at.unwrap_or(since), now_us).await?;
     let until_us = if at.is_some() { since_us } else { now_us };
     let asked = format!(
         "{}/traffic?since_us={since_us}&until_us={until_us}",

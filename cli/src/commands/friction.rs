@@ -5,6 +5,7 @@ use crate::client::{Client, with_query};
 use crate::failure::exit;
 use crate::output::{Printer, amounts, views};
 use crate::parse;
+use crate::time_zone;
 use clap::{Args, Subcommand};
 use coordinator_reports::friction::FrictionReport;
 use http::Method;
@@ -55,18 +56,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome 
         })?;
         return Ok(exit::DONE);
     }
-    let moment = |text: &Option<String>| {
-        let at_us = text
-            .as_deref()
-            .map(|text| parse::moment_us(text, amounts::now_us()));
-        at_us
-            .map(|at_us| at_us.map(|at_us| at_us.to_string()))
-            .transpose()
-    };
-    let query = [
-        ("since_us", moment(&args.since)?),
-        ("until_us", moment(&args.until)?),
-    ];
+    let mut query = Vec::new();
+    for (name, text) in [("since_us", &args.since), ("until_us", &args.until)] {
+        if let Some(text) = text {
+            let at_us = time_zone::moment_us(client, text, amounts::now_us()).await?;
+            query.push((name, Some(at_us.to_string())));
+        }
+    }
     let report: FromBooks<FrictionReport> = client.get(&with_query("/v1/friction", &query)).await?;
     let period = args
         .since

@@ -1,14 +1,17 @@
 //! `platform policy`: reads the policy, changes what was named, and writes it back under the version that was read.
 
 mod changes;
+mod entries;
+mod finance;
 
 use super::Outcome;
 use crate::client::Client;
 use crate::failure::{Failure, exit};
 use crate::output::{Printer, amounts, views};
-use crate::parse;
+use crate::time_zone;
 use changes::Changes;
 use clap::{Args, Subcommand};
+use coordinator_core::model::Zone;
 use http::Method;
 use platform_proto::http::{PolicyTest, PolicyTested, PolicyView};
 
@@ -23,6 +26,7 @@ Examples:
   platform policy set --require-tag team=nlp,vision --tag-mode enforce
   platform policy set --gpu-memory-cap 'bert*=20G' --price A100-80G=2.50 --currency EUR
   platform policy set --price A100-80G=2.75 --from 2027-01-01
+  platform policy set --time-zone Europe/Berlin --cost-centre tenant:nlp=4711 --shared-cost usage
   platform policy set --priority-class urgent=100:role=tenant-admin --no-priority-class low
   platform policy set --no-price A100-80G --dry-run")]
     Set(Box<Set>),
@@ -40,7 +44,7 @@ pub struct Test {
     /// What would be changed.
     #[command(flatten)]
     pub changes: Changes,
-    /// Judge what was submitted since then: 7d, 2026-11-01 (UTC)
+    /// Judge what was submitted since then: 7d, 2026-11-01 (the platform's time zone)
     #[arg(long, value_name = "WHEN", default_value = "7d")]
     pub since: String,
 }
@@ -70,7 +74,8 @@ pub async fn run(client: &Client, printer: &Printer, verb: Policy) -> Outcome {
 
 async fn show(client: &Client, printer: &Printer) -> Outcome {
     let policy: PolicyView = client.get("/v1/policy").await?;
-    printer.result(&policy, |_| views::policy(&policy))?;
+    let zone = time_zone::named(client, policy.time_zone.as_deref()).await?;
+    printer.result(&policy, |_| views::policy(&policy, &zone))?;
     Ok(exit::DONE)
 }
 
@@ -86,7 +91,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
                 .hint("look again with `platform policy show`"),
         );
     }
-    let wanted = changes.apply(read)?;
+    let (wanted, zone) = changed(client, read, changes).await?;
     if args.dry_run {
         // The server checks the policy as it would check the change; no submitted run is that new.
         let test = PolicyTest {
@@ -96,12 +101,12 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
         let _: PolicyTested = client
             .change(Method::POST, "/v1/policy/test", &test)
             .await?;
-        printer.result(&test.policy, |_| views::policy(&test.policy))?;
+        printer.result(&test.policy, |_| views::policy(&test.policy, &zone))?;
         printer.note("nothing was changed");
         return Ok(exit::DONE);
     }
     let policy: PolicyView = client.change(Method::PUT, "/v1/policy", &wanted).await?;
-    printer.result(&policy, |_| views::policy(&policy))?;
+    printer.result(&policy, |_| views::policy(&policy, &zone))?;
     if sets_classes {
         printer.note(
             "runs that wait or run keep the class, the priority and the rights that they have",
@@ -110,10 +115,21 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     Ok(exit::DONE)
 }
 
+/// The changed policy and its time zone, in which `--from` is read.
+async fn changed(
+    client: &Client,
+    read: PolicyView,
+    changes: Changes,
+) -> Result<(PolicyView, Zone), Failure> {
+    let name = changes.time_zone.as_deref().or(read.time_zone.as_deref());
+    let zone = time_zone::named(client, name).await?;
+    Ok((changes.apply(read, &zone)?, zone))
+}
+
 async fn test(client: &Client, printer: &Printer, args: Test) -> Outcome {
     args.changes.check()?;
-    let since_us = parse::moment_us(&args.since, amounts::now_us())?;
-    let policy = args.changes.apply(client.get("/v1/policy").await?)?;
+    let since_us = time_zone::moment_us(client, &args.since, amounts::now_us()).await?;
+    let (policy, _) = changed(client, client.get("/v1/policy").await?, args.changes).await?;
     let test = PolicyTest { policy, since_us };
     let tested: PolicyTested = client
         .change(Method::POST, "/v1/policy/test", &test)

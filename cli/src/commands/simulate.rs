@@ -42,7 +42,7 @@ pub struct Simulate {
     /// A trace in place of the history
     #[command(subcommand)]
     pub trace: Option<Trace>,
-    /// Replay what this platform has seen since then: 30d, 12h, 2026-11-01 (UTC)
+    /// Replay what this platform has seen since then: 30d, 12h, 2026-11-01 (the platform's time zone)
     #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
     pub history: Option<String>,
     /// Quotas and settings to replay it with, beside today's: TOML

@@ -354,6 +354,8 @@ pub fn policy() -> PolicyView {
         idle_warn_after_ms: Some(1_800_000),
         idle_stop_after_ms: Some(7_200_000),
         longest_justification_ms: 86_400_000,
+        time_zone: None,
+        finance: None,
         serving: Some(ServingPolicy {
             replicas: 2,
             most_replicas: 20,
@@ -439,6 +441,7 @@ pub fn cost() -> CostReport {
         runs: 2,
         gpu_us: 5_400_000_000,
         cost_micro,
+        cost: exact_amount(cost_micro),
     };
     CostReport {
         by: "team".to_owned(),

@@ -1,20 +1,27 @@
 // Costs by month, and as a file for a spreadsheet. Pure functions.
 
-/** @import { CostReport } from "./types.js" */
+/** @import { CostReport, TimeZone } from "./types.js" */
 
 /**
- * The last months of the calendar in UTC, by which budgets are kept, too.
+ * The last months in the platform's time zone, by which budgets are kept, too. The offsets are the server's, because a
+ * browser may know other rules for the zone.
  *
  * @param {number} count
+ * @param {TimeZone["offsets"]} offsets
  * @param {number} [now]  in milliseconds
  * @returns {{name: string, since_us: number, until_us: number}[]}
  */
-export function months(count, now = Date.now()) {
-  const date = new Date(now);
+export function months(count, offsets, now = Date.now()) {
+  const spans = (offsets.length ? offsets : [{ from_us: 0, seconds: 0 }])
+    .map(({ from_us, seconds }, index) => ({ from: from_us / 1000, until: (offsets[index + 1]?.from_us ?? Infinity) / 1000, ahead: seconds * 1000 }));
+  // The first moment at which the zone's clocks show this time or a later one.
+  const moment = (/** @type {number} */ local) => Math.min(...spans.filter(({ until, ahead }) => local - ahead < until)
+    .map(({ from, ahead }) => Math.max(from, local - ahead)));
+  const date = new Date(now + (spans.find(({ until }) => now < until)?.ahead ?? 0));
   return Array.from({ length: count }, (_, index) => {
     const from = Date.UTC(date.getUTCFullYear(), date.getUTCMonth() - count + 1 + index, 1);
     const next = Date.UTC(date.getUTCFullYear(), date.getUTCMonth() - count + 2 + index, 1);
-    return { name: new Date(from).toISOString().slice(0, 7), since_us: from * 1000, until_us: Math.min(next, now) * 1000 };
+    return { name: new Date(from).toISOString().slice(0, 7), since_us: moment(from) * 1000, until_us: Math.min(moment(next), now) * 1000 };
   });
 }
 
@@ -43,15 +50,17 @@ export function matrix(names, reports) {
 }
 
 /**
- * A spreadsheet would run text that begins like a formula, and names are chosen by users.
+ * A file that spreadsheets open right in any country, as `platform cost --format spreadsheet` writes it: UTF-16 with tabs,
+ * and divisions in place of decimal marks. Names are chosen by users, so none may be run as a formula.
  *
  * @param {(string | number)[][]} rows
  */
-export function csv(rows) {
+export function spreadsheet(rows) {
   const cell = (/** @type {string | number} */ value) => {
-    if (typeof value === "number") return String(value);
-    const safe = /^[=+\-@\t\r]/.test(value) ? `'${value}` : value;
-    return /[",\n\r]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
+    if (typeof value === "number") return Number.isInteger(value) ? String(value) : `=${Math.round(value * 1e6)}/1000000`;
+    if (/^\d[\w./:-]*$/.test(value)) return `="${value}"`;
+    return `"${/^\s*[=+\-@]/.test(value) ? "'" : ""}${value.replaceAll('"', '""')}"`;
   };
-  return rows.map((row) => `${row.map(cell).join(",")}\r\n`).join("");
+  const text = `\ufeff${rows.map((row) => `${row.map(cell).join("\t")}\r\n`).join("")}`;
+  return Uint16Array.from({ length: text.length }, (_, index) => text.charCodeAt(index));
 }

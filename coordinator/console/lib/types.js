@@ -42,6 +42,7 @@
  * @typedef {{name: string, version: number, created_us: number, framework: string, run: string,
  *   files: Artifact[]}} ModelVersion
  * @typedef {{name: string, tenant?: string, versions: ModelVersion[]}} Model
+ * @typedef {{time_zone: string, offsets: {from_us: number, seconds: number}[]}} TimeZone
  * @typedef {{key: string, cost_micro: number, gpu_us: number, runs: number}} CostRow
  * @typedef {{by: string, currency: string, rows: CostRow[], total: CostRow, since_us: number, until_us: number,
  *   simulated: boolean}} CostReport

@@ -4,12 +4,12 @@ import { html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
 import { exactTime, money, plural } from "../lib/format.js";
 import { useLive } from "../lib/live.js";
-import { csv, matrix, months } from "../lib/months.js";
+import { matrix, months, spreadsheet } from "../lib/months.js";
 import { refine } from "../lib/route.js";
 import { Bar, Choice, Empty, Loading, Page, Problem, Time } from "../parts/basics.js";
 import { Icon } from "../parts/icons.js";
 
-/** @import { Budget, CostReport } from "../lib/types.js" */
+/** @import { Budget, CostReport, TimeZone } from "../lib/types.js" */
 
 const MONTHS = 6;
 const GROUPS = /** @type {[string, string][]} */ ([["team", "Team"], ["project", "Project"], ["user", "User"], ["model", "Model"], ["tenant", "Tenant"]]);
@@ -17,10 +17,10 @@ const GROUPS = /** @type {[string, string][]} */ ([["team", "Team"], ["project",
 /** @param {number} us */
 const hours = (us) => (us / 3.6e9).toLocaleString(undefined, { maximumFractionDigits: us < 3.6e11 ? 1 : 0 });
 
-/** @param {string} name @param {string} text */
-function save(name, text) {
+/** @param {string} name @param {BlobPart} content */
+function save(name, content) {
   const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
+  link.href = URL.createObjectURL(new Blob([content], { type: "text/csv" }));
   link.download = name;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
@@ -43,14 +43,15 @@ function BudgetLine({ budget }) {
 /** @param {{query: URLSearchParams}} props */
 export default function Money({ query }) {
   const by = query.get("by") ?? "team";
-  const { value: reports, error, stale } = useLive((signal) => {
-    const asked = months(MONTHS);
+  const { value: reports, error, stale } = useLive(async (signal) => {
+    const { time_zone: zone, offsets } = /** @type {TimeZone} */ (await get("time-zone", {}, signal));
+    const asked = months(MONTHS, offsets);
     return Promise.all(asked.map(({ since_us, until_us }) => get("cost", { by, since_us, until_us }, signal)))
-      .then((all) => ({ names: asked.map((month) => month.name), all: /** @type {CostReport[]} */ (all) }));
+      .then((all) => ({ zone, names: asked.map((month) => month.name), all: /** @type {CostReport[]} */ (all) }));
   }, [by], { every: 60_000 });
   const { value: budgets } = useLive((signal) => get("budgets", {}, signal), [], { every: 60_000 });
   if (!reports) return html`<${Page} title="Money"><${Loading} error=${error} /><//>`;
-  const { names, all } = reports;
+  const { zone, names, all } = reports;
   const { months: shown, rows } = matrix(names, all);
   const current = /** @type {CostReport} */ (all.at(-1));
   const { currency } = current;
@@ -58,7 +59,7 @@ export default function Money({ query }) {
   const named = (/** @type {string} */ name) => new Date(`${name}-15`).toLocaleDateString(undefined, { month: "short", year: "2-digit" });
   const before = all.at(-2)?.total.cost_micro ?? 0;
   const sums = shown.map((_, index) => rows.reduce((sum, row) => sum + (row.costs[index] ?? 0), 0));
-  const download = () => save(`costs-by-${by}.csv`, csv([[by, ...shown, "total", "gpu_hours", "runs", "currency"],
+  const download = () => save(`costs-by-${by}.csv`, spreadsheet([[by, ...shown, "total", "gpu_hours", "runs", "currency"],
     ...rows.map((row) => [row.key, ...row.costs.map((cost) => cost / 1e6), row.total / 1e6, Number((row.gpuUs / 3.6e9).toFixed(3)), row.runs, currency])]));
   return html`<${Page} title="Money" actions=${rows.length > 0 && html`<button class="button" onClick=${download}><${Icon} name="down" />CSV</button>`}>
     <${Problem} error=${error} />
@@ -68,7 +69,7 @@ export default function Money({ query }) {
       <div><dt>GPU hours</dt><dd>${hours(current.total.gpu_us)}</dd></div>
       <div><dt>Runs</dt><dd>${current.total.runs.toLocaleString()}</dd></div>
     </dl>
-    ${current.simulated && html`<p class="muted">Some of these GPUs are simulated.</p>`}
+    <p class="muted">Months begin at midnight ${zone}.${current.simulated && " Some of these GPUs are simulated."}</p>
     <section><div class="section-head"><h2>Costs</h2><${Choice} label="Group by" value=${by} options=${GROUPS} choose=${(/** @type {string} */ next) => refine({ by: next })} /></div>
       ${rows.length ? html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows costs"><thead><tr><th scope="col">${GROUPS.find(([key]) => key === by)?.[1] ?? by}</th><th class="share"><span class="unseen">Part of this month</span></th>
           ${shown.map((name) => html`<th scope="col" class="right">${named(name)}</th>`)}<th scope="col" class="right">GPU hours</th><th scope="col" class="right">Runs</th>${shown.length > 1 && html`<th scope="col" class="right">Total</th>`}</tr></thead>

@@ -603,6 +603,8 @@ pub fn policy_view(policy: &Policy, sign_on: Option<SignOnPolicy>) -> PolicyView
         // Clients of earlier releases refuse what they do not know.
         package_indexes: Some(policy.package_indexes.clone()).filter(|bound| !bound.is_empty()),
         runs: Some(policy.runs.clone()).filter(|runs| !runs.is_default()),
+        time_zone: Some(policy.time_zone.name.clone()).filter(|name| !name.is_empty()),
+        finance: Some(policy.finance.clone()).filter(|finance| !finance.is_default()),
     }
 }
 
@@ -681,6 +683,11 @@ pub fn policy_from_http(view: PolicyView, before: &Policy) -> Result<Policy, Api
             .package_indexes
             .unwrap_or_else(|| before.package_indexes.clone()),
         runs: view.runs.unwrap_or_else(|| before.runs.clone()),
+        time_zone: match view.time_zone {
+            Some(name) => crate::calendar::look_up(&name)?,
+            None => before.time_zone.clone(),
+        },
+        finance: view.finance.unwrap_or_else(|| before.finance.clone()),
     })
 }
 
@@ -710,14 +717,17 @@ pub struct HourPrice {
 }
 
 /// What an hour of the whole run costs.
-pub fn price_per_hour(state: &State, spec: &WorkloadSpec) -> HourPrice {
+pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -> HourPrice {
+    let discount = state
+        .policy()
+        .discount_percent(state.tenants(), tenant, spec);
     let demand = state.policy().demand(spec);
     let (least, dearest) = devices_for(state, spec)
         .filter(|device| {
             demand.accepts(&device.model)
                 && demand.memory_on(device.memory_mib) <= demand.memory_given_out(device.memory_mib)
         })
-        .map(|device| state.policy().price_per_gpu_hour_micro(&device.model))
+        .map(|device| state.policy().charged_price_micro(&device.model, discount))
         .fold((u64::MAX, 0), |(least, dearest), price| {
             (price.min(least), price.max(dearest))
         });

@@ -7,8 +7,9 @@ use super::error::ApiError;
 use axum::Json;
 use axum::extract::Query;
 use coordinator_core::model::{LedgerRow, OutboxBody, TenantName};
+use coordinator_core::state::State;
 use coordinator_tracking::{CostBy, CostTotal};
-use platform_proto::http::{CostRate, CostReport, CostRow, FromBooks};
+use platform_proto::http::{CostRate, CostReport, CostRow, FromBooks, exact_amount};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -19,8 +20,8 @@ const DEFAULT_WINDOW_US: u64 = 7 * 24 * 3_600 * 1_000_000;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CostQuery {
-    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run` or the key of a cost tag.
-    /// Absent: `team`.
+    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run`, `month`, `day`, or the key
+    /// of a cost tag, also as `tag:KEY`. Absent: `team`.
     by: Option<String>,
     /// Start of the period. Absent: a week before its end.
     since_us: Option<u64>,
@@ -38,7 +39,9 @@ pub async fn cost(
     let by = query.by.unwrap_or_else(|| "team".to_owned());
     let tenants = identity.reads();
     let window = (since_us, until_us);
-    let (report, currency) = held(&app, CostBy::new(&by), window, tenants.as_ref()).await?;
+    let zone = app.driver.read(|state| state.policy().time_zone.clone());
+    let (report, currency) =
+        held(&app, CostBy::in_zone(&by, zone), window, tenants.as_ref()).await?;
     let report = CostReport {
         by,
         since_us,
@@ -84,38 +87,68 @@ pub(super) async fn held(
     tenants: Option<&BTreeSet<TenantName>>,
 ) -> Result<(coordinator_tracking::CostReport, String), ApiError> {
     let now_us = crate::now_us();
-    // Read the state first, and the ledger only up to the outbox's position at that time: devices that are released in
-    // between then count once, as still in use.
-    let (through, unexported, open, currency, until_us) = app.driver.read(|state| {
-        let unexported: Vec<(u64, LedgerRow)> = state
+    let (unstored, currency, until_us) = app.driver.read(|state| {
+        let (policy, log_us) = (state.policy(), state.time_us());
+        // Midnight is meant exactly, even if it has only just passed.
+        let is_midnight = policy.time_zone.day(until_us).0 == until_us;
+        (
+            Unstored::of(state, now_us.max(log_us)),
+            policy.currency.clone(),
+            if is_midnight {
+                until_us
+            } else {
+                or_latest(until_us, now_us, log_us)
+            },
+        )
+    });
+    let reading = app
+        .tracking
+        .cost(by, since_us, until_us, unstored.through, tenants);
+    let mut report = reading.await?;
+    for row in unstored.rows(report.through(), tenants) {
+        report.add(row);
+    }
+    Ok((report, currency))
+}
+
+/// Ledger rows that the database may not have. Read them first, and the database only up to `through`: devices that are
+/// released in between then count once, as still in use.
+pub(super) struct Unstored {
+    /// The outbox's position.
+    pub through: u64,
+    /// Each with its place in the outbox.
+    unexported: Vec<(u64, LedgerRow)>,
+    open: Vec<LedgerRow>,
+}
+
+impl Unstored {
+    pub fn of(state: &State, now_us: u64) -> Self {
+        let unexported = state
             .outbox()
             .iter()
             .filter_map(|record| match &record.body {
                 OutboxBody::Ledger(row) => Some((record.sequence, row.clone())),
                 _ => None,
-            })
-            .collect();
-        (
-            state.outbox_sequence(),
-            unexported,
-            state.open_ledger_rows(now_us.max(state.time_us())),
-            state.policy().currency.clone(),
-            or_latest(until_us, now_us, state.time_us()),
-        )
-    });
-    let reading = app.tracking.cost(by, since_us, until_us, through, tenants);
-    let mut report = reading.await?;
-    let stored = report.through();
-    let not_stored = unexported
-        .iter()
-        .filter(|(sequence, _)| *sequence > stored)
-        .map(|(_, row)| row);
-    for row in not_stored.chain(&open) {
-        if tenants.is_none_or(|tenants| tenants.contains(&row.tenant)) {
-            report.add(row);
+            });
+        Self {
+            through: state.outbox_sequence(),
+            unexported: unexported.collect(),
+            open: state.open_ledger_rows(now_us),
         }
     }
-    Ok((report, currency))
+
+    /// Those that a database lacks which has all records up to `stored`. Without `tenants`: of all tenants.
+    pub fn rows(
+        &self,
+        stored: u64,
+        tenants: Option<&BTreeSet<TenantName>>,
+    ) -> impl Iterator<Item = &LedgerRow> {
+        let unexported = self.unexported.iter();
+        unexported
+            .filter_map(move |(sequence, row)| (*sequence > stored).then_some(row))
+            .chain(&self.open)
+            .filter(move |row| tenants.is_none_or(|tenants| tenants.contains(&row.tenant)))
+    }
 }
 
 /// End of a period. If it lies in the present, everything up to the time of the log counts: after the clock was set
@@ -130,11 +163,13 @@ fn or_latest(until_us: u64, now_us: u64, log_us: u64) -> u64 {
 }
 
 fn row(total: &CostTotal) -> CostRow {
+    let cost_micro = u64::try_from(total.cost_micro).unwrap_or(u64::MAX);
     CostRow {
         key: total.key.clone(),
         runs: total.runs,
         gpu_us: whole_gpu_us(total.gpu_milli_us),
-        cost_micro: u64::try_from(total.cost_micro).unwrap_or(u64::MAX),
+        cost_micro,
+        cost: exact_amount(cost_micro),
     }
 }
 

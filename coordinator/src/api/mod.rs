@@ -27,6 +27,7 @@ mod decisions;
 mod deployments;
 mod enter;
 mod error;
+mod finance;
 mod friction;
 mod history;
 mod idempotency;

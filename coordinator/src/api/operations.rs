@@ -6,9 +6,9 @@ use super::routing::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, T
 use super::routing::{Describe, Operation, Routes, routes};
 use super::support::{buddies, calendar, help};
 use super::{
-    adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, health,
-    history, invitations, logins, logs, nodes, openapi, passing_on, pipelines, prometheus, runs,
-    schedules, secrets, sessions, settings, sign_on, tokens, tracking, watch,
+    adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, finance,
+    health, history, invitations, logins, logs, nodes, openapi, passing_on, pipelines, prometheus,
+    runs, schedules, secrets, sessions, settings, sign_on, tokens, tracking, watch,
 };
 use super::{adoption_report, people};
 use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
@@ -115,6 +115,16 @@ pub fn with_token() -> Routes {
         /// Report costs
         /// The report covers the tenant of the caller. Administrators also see the tenants below theirs.
         report_cost = GET "/v1/cost", Anyone(Viewer) => cost::cost;
+        /// Download the costs of a month as a FOCUS 1.2 file
+        /// It covers the same tenants as the cost report. Only platform administrators get the rows of idle GPUs.
+        export_cost = GET "/v1/cost/export", Anyone(Viewer) => finance::export;
+        /// Report the costs of a month by cost centre
+        /// It covers the same tenants as the cost report. Only platform administrators see the shared cost.
+        report_chargeback = GET "/v1/cost/chargeback", Anyone(Viewer) => finance::chargeback;
+        /// List prices and discounts over time
+        list_prices = GET "/v1/prices", Anyone(Viewer) => finance::prices;
+        /// Show the time zone of costs, budgets and prices
+        show_time_zone = GET "/v1/time-zone", Anyone(Viewer) => finance::time_zone;
         /// Report how much GPU time is used by runs, and how much by other processes
         report_adoption = GET "/v1/adoption", Anyone(PlatformAdmin) => adoption::adoption;
         /// Report the five figures of adoption for a week or a quarter

@@ -224,7 +224,7 @@ fn described(
     tenant: &TenantName,
     spec: &WorkloadSpec,
 ) -> SubmitResponse {
-    let price = convert::price_per_hour(state, spec);
+    let price = convert::price_per_hour(state, tenant, spec);
     SubmitResponse {
         spec: convert::spec_to_http(spec),
         price_per_hour_micro: price.micro,

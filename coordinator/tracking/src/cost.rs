@@ -3,7 +3,7 @@
 //! Pure. Rows of the store and rows that only the replicated state knows (allocations still open,
 //! records not exported yet) are folded by the same code, so that a report is one number, not two.
 
-use coordinator_core::model::LedgerRow;
+use coordinator_core::model::{LedgerRow, Zone, gpu_milli_us};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a cost report groups by.
@@ -17,6 +17,10 @@ pub enum CostBy {
     Model,
     /// The run.
     Run,
+    /// Month of a time zone. A row that crosses the end of one counts in each, in part.
+    Month(Zone),
+    /// Day of a time zone, in the same way.
+    Day(Zone),
     /// Value of a cost tag.
     Tag(String),
 }
@@ -33,14 +37,31 @@ impl CostBy {
         }
     }
 
-    fn key(&self, row: &LedgerRow) -> String {
-        match self {
+    /// As [`Self::new`], and `month` or `day`. `tag:KEY` is a cost tag whatever its key.
+    pub fn in_zone(by: &str, zone: Zone) -> Self {
+        match (by, by.strip_prefix("tag:")) {
+            (_, Some(key)) => Self::Tag(key.to_owned()),
+            ("month", _) => Self::Month(zone),
+            ("day", _) => Self::Day(zone),
+            _ => Self::new(by),
+        }
+    }
+
+    /// The group of a row at a moment, and until when it stays in it.
+    fn group(&self, row: &LedgerRow, at_us: u64) -> (String, u64) {
+        let key = match self {
+            Self::Month(zone) => {
+                let date = zone.date(at_us);
+                return (date.month_text(), zone.month(date).1);
+            }
+            Self::Day(zone) => return (zone.date(at_us).to_string(), zone.day(at_us).1),
             Self::Tenant => row.tenant.to_string(),
             Self::User => row.user.to_string(),
             Self::Model => row.model.clone().unwrap_or_default(),
             Self::Run => row.run.to_string(),
             Self::Tag(tag) => row.tags.get(tag).cloned().unwrap_or_default(),
-        }
+        };
+        (key, u64::MAX)
     }
 }
 
@@ -65,11 +86,15 @@ struct Group {
 }
 
 impl Group {
-    fn add(&mut self, row: &LedgerRow) {
+    fn add(&mut self, row: &LedgerRow, since_us: u64, until_us: u64) {
         self.runs.insert(row.run.0);
         // A u128 of milli-microseconds holds the whole life of 10^15 devices.
-        self.gpu_milli_us = self.gpu_milli_us.saturating_add(row.gpu_milli_us());
-        self.cost_micro = self.cost_micro.saturating_add(u128::from(row.cost_micro()));
+        self.gpu_milli_us =
+            self.gpu_milli_us
+                .saturating_add(gpu_milli_us(row.share_milli, since_us, until_us));
+        self.cost_micro = self
+            .cost_micro
+            .saturating_add(u128::from(row.cost_within_micro(since_us, until_us)));
     }
 
     fn total(&self, key: &str) -> CostTotal {
@@ -120,16 +145,25 @@ impl CostReport {
             return;
         };
         self.simulated |= clipped.simulated;
-        self.groups
-            .entry(self.by.key(&clipped))
-            .or_default()
-            .add(&clipped);
-        self.whole.add(&clipped);
+        let (since_us, until_us) = (clipped.start_us, clipped.end_us);
+        let mut at_us = since_us;
+        loop {
+            let (key, group_end_us) = self.by.group(row, at_us);
+            // The calendar ends with the year 9999.
+            let is_last = group_end_us >= until_us || group_end_us <= at_us;
+            let end_us = if is_last { until_us } else { group_end_us };
+            self.groups.entry(key).or_default().add(row, at_us, end_us);
+            if is_last {
+                break;
+            }
+            at_us = end_us;
+        }
+        self.whole.add(row, since_us, until_us);
         if let Some(model) = &clipped.device_model {
             self.rates
                 .entry((model.clone(), clipped.price_per_gpu_hour_micro))
                 .or_default()
-                .add(&clipped);
+                .add(row, since_us, until_us);
         }
     }
 
@@ -147,13 +181,16 @@ impl CostReport {
         self.simulated
     }
 
-    /// The groups, largest cost first, then longest held, then by key.
+    /// The groups, largest cost first, then longest held, then by key; months and days in order of time.
     pub fn rows(&self) -> Vec<CostTotal> {
         let mut rows: Vec<CostTotal> = self
             .groups
             .iter()
             .map(|(key, group)| group.total(key))
             .collect();
+        if matches!(self.by, CostBy::Month(_) | CostBy::Day(_)) {
+            return rows;
+        }
         rows.sort_by(|one, other| {
             (other.cost_micro, other.gpu_milli_us)
                 .cmp(&(one.cost_micro, one.gpu_milli_us))

@@ -263,13 +263,30 @@ impl Tracking {
         through: u64,
         tenants: Option<&BTreeSet<TenantName>>,
     ) -> Result<CostReport, TrackingError> {
+        let mut report = CostReport::new(by, since_us, until_us);
+        let add = &mut |row: &LedgerRow| report.add(row);
+        let stored = self
+            .ledger((since_us, until_us), through, tenants, add)
+            .await?;
+        report.set_through(stored);
+        Ok(report)
+    }
+
+    /// Passes each ledger row that touches a window to `add`, up to the record `through`, and returns the highest record
+    /// that it has seen.
+    pub async fn ledger(
+        &self,
+        (since_us, until_us): (u64, u64),
+        through: u64,
+        tenants: Option<&BTreeSet<TenantName>>,
+        add: &mut (dyn FnMut(&LedgerRow) + Send),
+    ) -> Result<u64, TrackingError> {
         // One alone, as most callers are, is found by the database.
         let only = tenants.filter(|tenants| tenants.len() == 1);
         let only = only.and_then(BTreeSet::first);
-        let mut report = CostReport::new(by, since_us, until_us);
         // One moment for the watermark and the rows, else a row could be missed or counted twice.
         let mut snapshot = self.read().await?;
-        report.set_through(watermark(&mut snapshot).await?.min(through));
+        let stored = watermark(&mut snapshot).await?.min(through);
         let mut rows = snapshot
             .query(
                 "SELECT * FROM ledger WHERE end_us >= $1 AND start_us <= $2 AND sequence <= $3 \
@@ -283,9 +300,9 @@ impl Tracking {
         while let Some(row) = rows.try_next().await? {
             let row = ledger_row(row)?;
             if tenants.is_none_or(|tenants| tenants.contains(&row.tenant)) {
-                report.add(&row);
+                add(&row);
             }
         }
-        Ok(report)
+        Ok(stored)
     }
 }

@@ -15,7 +15,7 @@ pub struct BudgetRequest {
     pub tag: Option<BudgetTag>,
     /// Amount for each period, in millionths of the currency.
     pub amount_micro: u64,
-    /// `week`, `month` or `quarter` of the calendar in UTC, or `once` for a budget that never starts again.
+    /// `week`, `month` or `quarter` in the platform's time zone, or `once` for a budget that never starts again.
     pub period: String,
     /// Part of the amount, in percent, at which users are warned.
     pub warn_at_percent: u32,
@@ -51,7 +51,7 @@ pub struct BudgetView {
     pub amount_micro: u64,
     /// Currency, as an ISO 4217 code.
     pub currency: String,
-    /// `week`, `month` or `quarter` of the calendar in UTC, or `once`.
+    /// `week`, `month` or `quarter` in the platform's time zone, or `once`.
     pub period: String,
     /// Part of the amount, in percent, at which users are warned.
     pub warn_at_percent: u32,

@@ -1,6 +1,6 @@
 //! Settings of the platform: tenants, secrets, quotas, policy and tokens; and the cost report.
 
-use platform_spec::{RunPolicy, ServingPolicy};
+use platform_spec::{FinancePolicy, RunPolicy, ServingPolicy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -299,6 +299,13 @@ pub struct PolicyView {
     /// Defaults of runs. Absent in a request: as before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunPolicy>,
+    /// Time zone of days and months for costs, budgets and prices, such as `Europe/Berlin`. Absent in a response: UTC.
+    /// Absent in a request: as before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// Discounts, cost centres and shared cost. Absent in a request: as before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finance: Option<FinancePolicy>,
 }
 
 /// Request to try a policy on past submissions. Nothing is changed.
@@ -394,13 +401,14 @@ pub struct TagRule {
 /// Costs of a period, grouped by a key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CostReport {
-    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run` or the key of a cost tag.
+    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run`, `month`, `day` or the key of a
+    /// cost tag.
     pub by: String,
     /// Start of the period.
     pub since_us: u64,
     /// End of the period.
     pub until_us: u64,
-    /// Groups, highest cost first.
+    /// Groups, highest cost first. Months and days are in order of time.
     pub rows: Vec<CostRow>,
     /// Sum of all groups.
     pub total: CostRow,
@@ -424,6 +432,9 @@ pub struct CostRow {
     pub gpu_us: u64,
     /// Cost in millionths of the currency.
     pub cost_micro: u64,
+    /// The same cost in the currency, as an exact decimal: `12.500000`.
+    #[serde(default)]
+    pub cost: String,
 }
 
 /// Costs at one price of one GPU model.

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { condition, troubles } from "../../../coordinator/console/lib/devices.js";
 import { pictureType, separated } from "../../../coordinator/console/lib/files.js";
-import { csv, matrix, months } from "../../../coordinator/console/lib/months.js";
+import { matrix, months, spreadsheet } from "../../../coordinator/console/lib/months.js";
 import { axis, marks, passes, position } from "../../../coordinator/console/lib/parallel.js";
 import { link, parse } from "../../../coordinator/console/lib/route.js";
 import { byVersion } from "../../../coordinator/console/lib/traffic.js";
@@ -26,10 +26,17 @@ test("a line passes if it crosses every marked part", () => {
 
 test("months begin in UTC, the last one ends now", () => {
   const now = Date.UTC(2026, 0, 15);
-  const [before, current] = months(2, now);
+  const [before, current] = months(2, [], now);
   assert.deepEqual([before.name, current.name], ["2025-12", "2026-01"]);
   assert.equal(before.until_us, current.since_us);
   assert.equal(current.until_us, now * 1000);
+});
+
+test("months begin in the platform's time zone", () => {
+  const berlin = [{ from_us: 0, seconds: 7200 }, { from_us: Date.UTC(2026, 9, 25, 1) * 1000, seconds: 3600 }];
+  const [october, november] = months(2, berlin, Date.UTC(2026, 9, 31, 23, 30));
+  assert.deepEqual(october, { name: "2026-10", since_us: Date.UTC(2026, 8, 30, 22) * 1000, until_us: Date.UTC(2026, 9, 31, 23) * 1000 });
+  assert.equal(november.name, "2026-11");
 });
 
 test("costs are a table of groups and months, without the months before the first cost", () => {
@@ -40,7 +47,8 @@ test("costs are a table of groups and months, without the months before the firs
 });
 
 test("a spreadsheet reads names as text", () => {
-  assert.equal(csv([["=1+1", 'a "b", c', -5]]), "'=1+1,\"a \"\"b\"\", c\",-5\r\n");
+  const file = spreadsheet([["=1+1", 'a "b", c', "2026-11", -5, 12.5]]);
+  assert.equal(new TextDecoder("utf-16le").decode(file), `"'=1+1"\t"a ""b"", c"\t="2026-11"\t-5\t=12500000/1000000\r\n`);
 });
 
 test("pictures are known by their content", () => {

@@ -36,6 +36,16 @@ const PURE: &[(&str, &[&str])] = &[
     ),
     ("tests/checker", &["coordinator-core"]),
     (
+        "coordinator/finance",
+        &[
+            "coordinator-core",
+            "csv",
+            "parquet",
+            "serde_json",
+            "thiserror",
+        ],
+    ),
+    (
         "coordinator/reports",
         &["jiff", "schemars", "serde", "serde_json"],
     ),

@@ -1,13 +1,14 @@
 //! What `platform policy set` and `test` change, and how it changes the policy that was read.
 
+use super::entries::edit;
+use super::finance::FinanceChanges;
 use crate::failure::Failure;
-use crate::output::amounts;
 use crate::parse::serving::{ServingSetting, serving_setting};
 use crate::parse::{self, Wait};
 use crate::priorities;
 use clap::Args;
+use coordinator_core::model::Zone;
 use platform_proto::http::{PolicyView, PriorityClassView, ScheduledPriceView, TagRule};
-use std::collections::BTreeMap;
 
 /// What of the policy is changed.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -43,15 +44,21 @@ pub struct Changes {
     #[arg(long = "no-price", value_name = "GPU")]
     pub no_prices: Vec<String>,
     /// When --price comes into effect, or which one --no-price takes back: 2027-01-01 is that day's
-    /// beginning in UTC [default: now]
-    #[arg(long = "from", value_name = "WHEN", value_parser = parse::utc_moment_us, conflicts_with = "default_price")]
-    pub prices_from_us: Option<u64>,
+    /// beginning in the platform's time zone [default: now]
+    #[arg(long = "from", value_name = "WHEN", value_parser = parse::date_text, conflicts_with = "default_price")]
+    pub prices_from: Option<String>,
     /// Price of a GPU-hour of every other GPU model
     #[arg(long, value_name = "MONEY", value_parser = parse::money_micro)]
     pub default_price: Option<u64>,
     /// Currency of every price
     #[arg(long, value_name = "CODE")]
     pub currency: Option<String>,
+    /// Time zone of days and months for costs, budgets and prices: Europe/Berlin, UTC
+    #[arg(long, value_name = "ZONE")]
+    pub time_zone: Option<String>,
+    /// Discounts, cost centres and shared cost.
+    #[command(flatten)]
+    pub finance: FinanceChanges,
     /// How long a run is left alone before it may be stopped for another: 30s
     #[arg(long = "minimum-run", value_name = "TIME", value_parser = parse::duration_ms)]
     pub minimum_run_ms: Option<u64>,
@@ -119,7 +126,7 @@ impl Changes {
     /// Refuses changes that change nothing.
     pub fn check(&self) -> Result<(), Failure> {
         let names_price = !self.prices.is_empty() || !self.no_prices.is_empty();
-        if self.prices_from_us.is_some() && !names_price {
+        if self.prices_from.is_some() && !names_price {
             return Err(Failure::usage("--from says when, and no price is named")
                 .allowed("--from with --price or --no-price"));
         }
@@ -132,7 +139,7 @@ impl Changes {
     }
 
     /// The policy with these changes; everything else stays as it is.
-    pub fn apply(self, mut policy: PolicyView) -> Result<PolicyView, Failure> {
+    pub fn apply(self, mut policy: PolicyView, zone: &Zone) -> Result<PolicyView, Failure> {
         let rule = |(key, allowed)| (key, TagRule { allowed });
         let tags = self.require_tags.into_iter().map(rule);
         let required = &mut policy.required_tags;
@@ -146,8 +153,9 @@ impl Changes {
             self.cap_sums,
             self.no_cap_sums,
         )?;
-        if let Some(from_us) = self.prices_from_us {
-            schedule(&mut policy, from_us, self.prices, &self.no_prices)?;
+        if let Some(from) = &self.prices_from {
+            let from_us = parse::date_us(from, zone)?;
+            schedule(&mut policy, zone, from_us, self.prices, &self.no_prices)?;
         } else {
             let prices = &mut policy.gpu_hour_price_micro;
             edit(prices, "price for", self.prices, self.no_prices)?;
@@ -178,6 +186,8 @@ impl Changes {
                 setting.change(serving);
             }
         }
+        self.finance.apply(&mut policy.finance)?;
+        policy.time_zone = self.time_zone.or(policy.time_zone);
         set(&mut policy.tag_mode, self.tag_mode);
         set(&mut policy.default_gpu_hour_price_micro, self.default_price);
         set(&mut policy.currency, self.currency);
@@ -219,30 +229,10 @@ fn set<T>(field: &mut T, new: Option<T>) {
     }
 }
 
-/// Adds entries and removes others by name; a name that is not there is refused with those that are.
-fn edit<T>(
-    entries: &mut BTreeMap<String, T>,
-    what: &str,
-    added: impl IntoIterator<Item = (String, T)>,
-    removed: impl IntoIterator<Item = String>,
-) -> Result<(), Failure> {
-    entries.extend(added);
-    for name in removed {
-        if entries.remove(&name).is_none() {
-            let known: Vec<&str> = entries.keys().map(String::as_str).collect();
-            let failure = Failure::not_found(format!("the policy has no {what} `{name}`"));
-            return Err(failure.allowed(match known.is_empty() {
-                true => "none is set".to_owned(),
-                false => known.join(", "),
-            }));
-        }
-    }
-    Ok(())
-}
-
 /// Adds scheduled prices and removes others.
 fn schedule(
     policy: &mut PolicyView,
+    zone: &Zone,
     from_us: u64,
     prices: Vec<(String, u64)>,
     no_prices: &[String],
@@ -262,11 +252,11 @@ fn schedule(
         if scheduled.len() == before {
             let known: Vec<String> = scheduled
                 .iter()
-                .map(|price| format!("{} from {}", price.gpu_model, amounts::utc(price.from_us)))
+                .map(|price| format!("{} from {}", price.gpu_model, zone.text(price.from_us)))
                 .collect();
             return Err(Failure::not_found(format!(
                 "the policy has no price for `{model}` from {}",
-                amounts::utc(from_us)
+                zone.text(from_us)
             ))
             .allowed(if known.is_empty() {
                 "none is to come".to_owned()
@@ -284,7 +274,7 @@ mod tests {
     use super::*;
 
     fn changed(policy: PolicyView, changes: Changes) -> Result<PolicyView, Failure> {
-        changes.apply(policy)
+        changes.apply(policy, &Zone::default())
     }
 
     fn policy() -> PolicyView {
@@ -315,6 +305,8 @@ mod tests {
             package_indexes: None,
             sign_on: None,
             runs: None,
+            time_zone: None,
+            finance: None,
         }
     }
 
@@ -337,10 +329,9 @@ mod tests {
 
     #[test]
     fn a_price_to_come_replaces_its_like_and_is_taken_back_by_its_moment() {
-        let from_us = 1_798_761_600_000_000;
         let price = |model: &str, micro| Changes {
             prices: vec![(model.to_owned(), micro)],
-            prices_from_us: Some(from_us),
+            prices_from: Some("2027-01-01".to_owned()),
             ..Changes::default()
         };
         let once = changed(policy(), price("T4", 1)).unwrap();
@@ -355,7 +346,7 @@ mod tests {
         assert_eq!(both.gpu_hour_price_micro["T4"], 350_000, "now as before");
         let take_back = |model: &str| Changes {
             no_prices: vec![model.to_owned()],
-            prices_from_us: Some(from_us),
+            prices_from: Some("2027-01-01".to_owned()),
             ..Changes::default()
         };
         let left = changed(both.clone(), take_back("T4")).unwrap();

@@ -6,7 +6,7 @@ use crate::client::{Client, with_query};
 use crate::failure::{Failure, exit};
 use crate::output::simulated::{self, Report};
 use crate::output::{Printer, amounts};
-use crate::parse;
+use crate::time_zone;
 use coordinator::history::{array_from_http, read_frame, run_from_http};
 use coordinator_core::model::Array;
 use coordinator_core::state::State;
@@ -24,7 +24,7 @@ pub async fn run(
     quotas: Option<&Path>,
 ) -> Result<u8, Failure> {
     let until_us = amounts::now_us();
-    let since_us = parse::moment_us(since, until_us)?;
+    let since_us = time_zone::moment_us(client, since, until_us).await?;
     if since_us >= until_us {
         return Err(Failure::usage(format!(
             "--history {since} is not in the past"

@@ -1,8 +1,9 @@
 //! Budgets as text: what is spent, what it comes to, and when it will be reached.
 
 use crate::output::Paint;
-use crate::output::amounts::{money, money_figure, utc};
+use crate::output::amounts::{money, money_figure};
 use crate::output::tables::{pairs, plain, table};
+use coordinator_core::model::Zone;
 use platform_proto::http::BudgetView;
 
 /// Of whom it is.
@@ -19,12 +20,14 @@ fn percent(budget: &BudgetView) -> String {
     format!("{percent} %")
 }
 
-fn reached(budget: &BudgetView) -> String {
-    budget.reached_us.map_or_else(String::new, utc)
+fn reached(budget: &BudgetView, zone: &Zone) -> String {
+    budget
+        .reached_us
+        .map_or_else(String::new, |at_us| zone.text(at_us))
 }
 
 /// `platform budgets list`.
-pub fn budgets(budgets: &[BudgetView], paint: Paint) -> String {
+pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
     let Some(first) = budgets.first() else {
         return "no budgets; make one with `platform budgets set`\n".to_owned();
     };
@@ -42,7 +45,7 @@ pub fn budgets(budgets: &[BudgetView], paint: Paint) -> String {
                 budget
                     .projected_micro
                     .map_or_else(|| "-".to_owned(), money_figure),
-                reached(budget),
+                reached(budget, zone),
                 plain(&budget.state),
             ]
         })
@@ -71,7 +74,7 @@ pub fn budgets(budgets: &[BudgetView], paint: Paint) -> String {
 }
 
 /// `platform budgets show`.
-pub fn budget(budget: &BudgetView) -> String {
+pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
     let figure = |micro| money(micro, &budget.currency);
     let held_back = budget.holds_back.len();
     pairs(&[
@@ -90,10 +93,10 @@ pub fn budget(budget: &BudgetView) -> String {
                 Some(end_us) => format!(
                     "{}, from {} until {}",
                     plain(&budget.period),
-                    utc(budget.period_start_us),
-                    utc(end_us)
+                    zone.text(budget.period_start_us),
+                    zone.text(end_us)
                 ),
-                None => format!("once, from {}", utc(budget.period_start_us)),
+                None => format!("once, from {}", zone.text(budget.period_start_us)),
             },
         ),
         (
@@ -108,7 +111,7 @@ pub fn budget(budget: &BudgetView) -> String {
             "at its end",
             budget.projected_micro.map(figure).unwrap_or_default(),
         ),
-        ("reached on", reached(budget)),
+        ("reached on", reached(budget, zone)),
         ("warns", format!("from {} % on", budget.warn_at_percent)),
         (
             "when spent",

@@ -3,10 +3,11 @@
 use super::faults;
 use crate::output::Paint;
 use crate::output::amounts::{
-    ago, bytes, duration_ms, gpu_hours, memory, milli, moment, money, money_figure, utc,
+    ago, bytes, duration_ms, gpu_hours, memory, milli, moment, money, money_figure,
 };
 use crate::output::spec::mark;
 use crate::output::tables::{csv_cell, pairs, plain, table};
+use coordinator_core::model::Zone;
 use platform_proto::http::*;
 use std::collections::BTreeMap;
 
@@ -171,7 +172,7 @@ fn caps(policy: &PolicyView) -> String {
 }
 
 /// Prices by model, those to come behind those of now.
-fn prices(policy: &PolicyView) -> String {
+fn prices(policy: &PolicyView, zone: &Zone) -> String {
     let price =
         |model: &str, micro| format!("{}  {}", plain(model), money(micro, &policy.currency));
     let now = policy
@@ -182,7 +183,7 @@ fn prices(policy: &PolicyView) -> String {
         let text = price(&later.gpu_model, later.price_micro);
         (
             (&later.gpu_model, later.from_us),
-            format!("{text} from {}", utc(later.from_us)),
+            format!("{text} from {}", zone.text(later.from_us)),
         )
     });
     let in_order: BTreeMap<_, _> = now.chain(to_come).collect();
@@ -195,7 +196,8 @@ fn prices(policy: &PolicyView) -> String {
 }
 
 /// `platform policy show`.
-pub fn policy(policy: &PolicyView) -> String {
+pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
+    let [discounts, cost_centres, shared_cost] = super::finance::finance_policy(policy);
     pairs(&[
         ("version", policy.version.to_string()),
         ("required tags", required_tags(policy)),
@@ -211,7 +213,11 @@ pub fn policy(policy: &PolicyView) -> String {
                 ),
             },
         ),
-        ("price of a GPU-hour", prices(policy)),
+        ("price of a GPU-hour", prices(policy, zone)),
+        discounts,
+        cost_centres,
+        shared_cost,
+        ("time zone", plain(zone.label())),
         ("priorities", priorities(policy)),
         (
             "fair share",
@@ -387,7 +393,7 @@ fn idle_policy(policy: &PolicyView) -> String {
 }
 
 /// `platform cost`.
-pub fn cost(report: &CostReport, paint: Paint) -> String {
+pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
     let line = |row: &CostRow, key: &str| {
         vec![
             key.to_owned(),
@@ -417,7 +423,7 @@ pub fn cost(report: &CostReport, paint: Paint) -> String {
         let by = plain(&report.by);
         let flag = match report.by.as_str() {
             "model" => "--model NAME".to_owned(),
-            _ => format!("--tag {by}=VALUE"),
+            _ => format!("--tag {}=VALUE", by.strip_prefix("tag:").unwrap_or(&by)),
         };
         text.push_str(&format!("no run of this time was submitted with {flag}\n"));
     }
@@ -442,11 +448,11 @@ pub fn cost(report: &CostReport, paint: Paint) -> String {
         ));
         text.push('\n');
     }
-    text.push_str(&format!(
-        "from {} to {}\n",
-        moment(report.since_us),
-        moment(report.until_us)
-    ));
+    let [since, until] = [report.since_us, report.until_us].map(|at_us| match zone.is_utc() {
+        true => moment(at_us),
+        false => zone.text(at_us),
+    });
+    text.push_str(&format!("from {since} to {until}\n"));
     if report.simulated {
         text.push_str("some of it ran on simulated devices\n");
     }

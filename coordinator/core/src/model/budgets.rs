@@ -2,7 +2,7 @@
 //!
 //! Plain values and the exact arithmetic of what has been spent. Who spends is `state`'s to say.
 
-use super::{DAY_US, Date, HOUR_US, TenantName, WHOLE_DEVICE_MILLI};
+use super::{DAY_US, Date, HOUR_US, TenantName, WHOLE_DEVICE_MILLI, Zone};
 use serde::{Deserialize, Serialize};
 
 /// Charge units in a millionth of the currency. A charge unit is a thousandth of a device held for a
@@ -52,7 +52,7 @@ impl std::fmt::Display for BudgetScope {
     }
 }
 
-/// A period of the UTC calendar.
+/// A period of the calendar, in the platform's time zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BudgetPeriod {
@@ -86,23 +86,8 @@ impl BudgetPeriod {
 
     /// When the period in which a moment lies begins and ends, in microseconds since 1970. Without an
     /// end where the calendar has none: at once, and in the last of the year 9999.
-    fn window(self, at_us: u64, created_us: u64) -> (u64, Option<u64>) {
-        let date = Date::of(at_us);
-        let first = |month| Date {
-            month,
-            day: 1,
-            ..date
-        };
-        // The first day of the month after these many.
-        let after = |start: Date, months: u64| {
-            let month = start.month + months;
-            Date {
-                year: start.year + (month - 1) / 12,
-                month: (month - 1) % 12 + 1,
-                day: 1,
-            }
-            .start_us()
-        };
+    fn window(self, zone: &Zone, at_us: u64, created_us: u64) -> (u64, Option<u64>) {
+        let date = zone.date(at_us);
         let (start_us, end_us) = match self {
             Self::Once => return (created_us, None),
             Self::Week => {
@@ -111,12 +96,20 @@ impl BudgetPeriod {
                 let start_us = date.start_us().saturating_sub(weekday * DAY_US);
                 (start_us, date.start_us() + (7 - weekday) * DAY_US)
             }
-            Self::Month => (first(date.month).start_us(), after(first(date.month), 1)),
+            Self::Month => (
+                date.first_after(0).start_us(),
+                date.first_after(1).start_us(),
+            ),
             Self::Quarter => {
-                let start = first((date.month - 1) / 3 * 3 + 1);
-                (start.start_us(), after(start, 3))
+                let start = Date {
+                    month: (date.month - 1) / 3 * 3 + 1,
+                    day: 1,
+                    ..date
+                };
+                (start.start_us(), start.first_after(3).start_us())
             }
         };
+        let (start_us, end_us) = (zone.moment_us(start_us), zone.moment_us(end_us));
         (start_us, (end_us > at_us).then_some(end_us))
     }
 }
@@ -167,8 +160,8 @@ pub enum BudgetMoment {
 
 impl BudgetMeter {
     /// A meter for the period in which `at_us` lies, with what was spent in it so far.
-    pub fn new(budget: &Budget, at_us: u64, spent: u128, rate: u128) -> Self {
-        let (period_start_us, period_end_us) = budget.period.window(at_us, budget.created_us);
+    pub fn new(budget: &Budget, zone: &Zone, at_us: u64, spent: u128, rate: u128) -> Self {
+        let (period_start_us, period_end_us) = budget.period.window(zone, at_us, budget.created_us);
         Self {
             period_start_us,
             period_end_us,
@@ -258,8 +251,8 @@ impl BudgetMeter {
     }
 
     /// Begins the period in which a moment lies, which is at or after the end of this one.
-    pub fn begin_period(&mut self, budget: &Budget, at_us: u64) {
-        *self = Self::new(budget, at_us, 0, self.rate);
+    pub fn begin_period(&mut self, budget: &Budget, zone: &Zone, at_us: u64) {
+        *self = Self::new(budget, zone, at_us, 0, self.rate);
         self.counted_us = self.period_start_us;
     }
 }
@@ -358,22 +351,29 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                period.window(moment, 77),
+                period.window(&Zone::default(), moment, 77),
                 (start, Some(end)),
                 "{period:?} of {}",
                 Date::of(moment)
             );
         }
-        assert_eq!(BudgetPeriod::Once.window(5_000, 77), (77, None));
+        assert_eq!(
+            BudgetPeriod::Once.window(&Zone::default(), 5_000, 77),
+            (77, None)
+        );
         for period in [BudgetPeriod::Week, BudgetPeriod::Month] {
-            assert_eq!(period.window(u64::MAX, 0).1, None, "no calendar, no end");
+            assert_eq!(
+                period.window(&Zone::default(), u64::MAX, 0).1,
+                None,
+                "no calendar, no end"
+            );
         }
     }
 
     #[test]
     fn a_meter_says_to_the_microsecond_when_it_warns_and_when_it_is_spent() {
         let budget = budget(BudgetPeriod::Once);
-        let mut meter = BudgetMeter::new(&budget, 1_000, 0, 0);
+        let mut meter = BudgetMeter::new(&budget, &Zone::default(), 1_000, 0, 0);
         assert_eq!(meter.next(&budget), None, "nothing is spent");
         // Seven for each microsecond: 80 % and the whole come at no round moment.
         meter.change_rate(1_000, 0, 7);
@@ -395,7 +395,13 @@ mod tests {
     fn the_forecast_is_what_the_present_rate_comes_to() {
         let budget = budget(BudgetPeriod::Week);
         // One thousandth of a device at 1 for each GPU-hour, in millionths: 1000 for each hour.
-        let mut meter = BudgetMeter::new(&budget, 4 * DAY_US - HOUR_US, 0, 1_000_000);
+        let mut meter = BudgetMeter::new(
+            &budget,
+            &Zone::default(),
+            4 * DAY_US - HOUR_US,
+            0,
+            1_000_000,
+        );
         let now_us = 4 * DAY_US - HOUR_US + HOUR_US / 20;
         assert_eq!(
             meter.standing(&budget, now_us),
@@ -422,7 +428,7 @@ mod tests {
     #[test]
     fn a_new_period_counts_from_its_begin_what_went_on_running() {
         let budget = budget(BudgetPeriod::Week);
-        let mut meter = BudgetMeter::new(&budget, 4 * DAY_US - 10, 500, 3);
+        let mut meter = BudgetMeter::new(&budget, &Zone::default(), 4 * DAY_US - 10, 500, 3);
         let end_us = 4 * DAY_US;
         assert_eq!(
             meter.next(&budget),
@@ -433,7 +439,7 @@ mod tests {
             530,
             "no period spends after its end"
         );
-        meter.begin_period(&budget, end_us + 5);
+        meter.begin_period(&budget, &Zone::default(), end_us + 5);
         assert_eq!(meter.period_start_us, end_us);
         assert_eq!(meter.spent(end_us + 5), 15);
     }

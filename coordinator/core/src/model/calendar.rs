@@ -1,7 +1,6 @@
-//! The UTC calendar, in integers: budgets run by its weeks and months, and prices begin on its days.
+//! The Gregorian calendar, in integers: budgets run by its weeks and months, and prices begin on its days.
 //!
-//! Deliberately lacks time zones and leap seconds: every replica must agree, and finance closes its
-//! books on one calendar for all offices.
+//! It has no leap seconds. [`Zone`](super::Zone) moves it to the platform's time zone.
 
 /// Microseconds in a day.
 pub const DAY_US: u64 = 24 * super::HOUR_US;
@@ -54,6 +53,21 @@ impl Date {
         let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
         (year / 400 * 146_097 + day_of_era).saturating_sub(719_468) * DAY_US
     }
+
+    /// The first day of the month that is so many months after its own.
+    pub fn first_after(self, months: u64) -> Self {
+        let month = self.month - 1 + months;
+        Self {
+            year: self.year + month / 12,
+            month: month % 12 + 1,
+            day: 1,
+        }
+    }
+
+    /// Its month: `2026-11`.
+    pub fn month_text(self) -> String {
+        format!("{:04}-{:02}", self.year, self.month)
+    }
 }
 
 impl std::fmt::Display for Date {
@@ -64,13 +78,7 @@ impl std::fmt::Display for Date {
 
 /// A moment as people write it: `2027-01-01 08:30 UTC`, the time left out at midnight.
 pub fn utc_text(at_us: u64) -> String {
-    let date = Date::of(at_us);
-    let minutes = at_us % DAY_US / 60_000_000;
-    if at_us.is_multiple_of(DAY_US) {
-        format!("{date} UTC")
-    } else {
-        format!("{date} {:02}:{:02} UTC", minutes / 60, minutes % 60)
-    }
+    super::Zone::default().text(at_us)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod deployments;
 mod disconnects;
 mod durations;
 mod exceptions;
+mod finance;
 mod health;
 mod idleness;
 mod ids;
@@ -39,6 +40,7 @@ mod sign_on;
 mod tenancy;
 mod tenants;
 mod workloads;
+mod zones;
 
 pub use accounts::*;
 pub use actors::*;
@@ -54,6 +56,7 @@ pub use deployments::*;
 pub use disconnects::*;
 pub use durations::*;
 pub use exceptions::*;
+pub use finance::*;
 pub use health::*;
 pub use idleness::*;
 pub use ids::*;
@@ -77,9 +80,11 @@ pub use sign_on::*;
 pub use tenancy::*;
 pub use tenants::*;
 pub use workloads::*;
+pub use zones::*;
 
 pub use platform_spec::{
     ANY_FRAMEWORK, AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed,
     Overlap, RunPolicy, ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
 pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
+pub use platform_spec::{FinancePolicy, SharedCost};

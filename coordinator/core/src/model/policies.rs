@@ -2,9 +2,9 @@
 //! preemption.
 
 use super::{
-    HealthPolicy, IdlePolicy, MemberDemand, PoolName, PoolOrder, PriorityClass, RetryPolicy,
-    RunPolicy, ScheduledPrice, ServingPolicy, TenantName, UserName, WHOLE_DEVICE_MILLI,
-    WorkloadSpec,
+    FinancePolicy, HealthPolicy, IdlePolicy, MemberDemand, PoolName, PoolOrder, PriorityClass,
+    RetryPolicy, RunPolicy, ScheduledPrice, ServingPolicy, TenantName, UserName,
+    WHOLE_DEVICE_MILLI, WorkloadSpec, Zone,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -109,6 +109,12 @@ pub struct Policy {
     /// What runs are given that do not ask for it themselves.
     #[serde(default, skip_serializing_if = "RunPolicy::is_default")]
     pub runs: RunPolicy,
+    /// Time zone of days and months, for costs, budgets and prices.
+    #[serde(default, skip_serializing_if = "Zone::is_utc")]
+    pub time_zone: Zone,
+    /// Discounts, cost centres and shared cost.
+    #[serde(default, skip_serializing_if = "FinancePolicy::is_default")]
+    pub finance: FinancePolicy,
 }
 
 /// What a missing cost tag does.
@@ -157,6 +163,8 @@ impl Default for Policy {
             default_image: None,
             package_indexes: BTreeMap::new(),
             runs: RunPolicy::default(),
+            time_zone: Zone::default(),
+            finance: FinancePolicy::default(),
         }
     }
 }
@@ -179,7 +187,7 @@ impl Policy {
         24 * 3_600 * 1000
     }
 
-    /// Price for each GPU-hour of a device model.
+    /// List price for each GPU-hour of a device model.
     pub fn price_per_gpu_hour_micro(&self, device_model: &str) -> u64 {
         self.gpu_hour_price_micro
             .get(device_model)

@@ -2,8 +2,8 @@
 
 use super::Refusal;
 use crate::model::{
-    Budget, BudgetMeter, BudgetPeriod, BudgetScope, Tenant, TenantName, charge_micro, is_name,
-    money_figure, money_text, utc_text,
+    Budget, BudgetMeter, BudgetPeriod, BudgetScope, Policy, Tenant, TenantName, Zone, charge_micro,
+    is_name, money_figure, money_text,
 };
 use std::collections::BTreeMap;
 
@@ -65,43 +65,43 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
 }
 
 /// The period that a meter counts, in words.
-pub fn period_words(budget: &Budget, meter: &BudgetMeter) -> String {
+pub fn period_words(budget: &Budget, meter: &BudgetMeter, zone: &Zone) -> String {
     match budget.period {
-        BudgetPeriod::Once => format!("since {}", utc_text(meter.period_start_us)),
+        BudgetPeriod::Once => format!("since {}", zone.text(meter.period_start_us)),
         period => format!(
             "in the {} from {}",
             period.as_str(),
-            utc_text(meter.period_start_us)
+            zone.text(meter.period_start_us)
         ),
     }
 }
 
 /// What has been spent of a budget, in words: `83 % is spent, 4150.00 of 5000.00 EUR, in ...`.
-pub fn spent_words(budget: &Budget, meter: &BudgetMeter, now_us: u64, currency: &str) -> String {
+pub fn spent_words(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> String {
     let spent = meter.spent(now_us);
     let percent = (spent / (budget.amount_charge() / 100).max(1)).min(99_999);
     format!(
         "{percent} % is spent, {} of {}, {}",
         money_figure(charge_micro(spent)),
-        money_text(budget.amount_micro, currency),
-        period_words(budget, meter)
+        money_text(budget.amount_micro, &policy.currency),
+        period_words(budget, meter, &policy.time_zone)
     )
 }
 
 /// What a spent budget that says stop answers a run.
-pub fn refusal(budget: &Budget, meter: &BudgetMeter, now_us: u64, currency: &str) -> Refusal {
+pub fn refusal(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> Refusal {
     let name = &budget.name;
     let refusal = Refusal::refused(format!(
         "budget {name} of {} stops new runs: {}",
         budget.scope,
-        spent_words(budget, meter, now_us, currency)
+        spent_words(budget, meter, now_us, policy)
     ));
     let raise = format!(
         "have it raised: platform budgets set {name} --amount N; see what is spent: platform budgets show {name}"
     );
     match meter.period_end_us {
         Some(end_us) => refusal
-            .allowed(format!("new runs from {}", utc_text(end_us)))
+            .allowed(format!("new runs from {}", policy.time_zone.text(end_us)))
             .hint(format!(
                 "wait for the next {}, or {raise}",
                 budget.period.as_str()
@@ -111,11 +111,14 @@ pub fn refusal(budget: &Budget, meter: &BudgetMeter, now_us: u64, currency: &str
 }
 
 /// What a budget that warns says to a run that is submitted.
-pub fn warning(budget: &Budget, meter: &BudgetMeter, now_us: u64, currency: &str) -> String {
+pub fn warning(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> String {
     let until = match meter.reaches(budget.amount_charge()) {
         _ if meter.reached => String::new(),
         Some(at_us) if meter.period_end_us.is_none_or(|end_us| at_us <= end_us) => {
-            format!("; at this rate it is spent on {}", utc_text(at_us))
+            format!(
+                "; at this rate it is spent on {}",
+                policy.time_zone.text(at_us)
+            )
         }
         _ => String::new(),
     };
@@ -123,6 +126,6 @@ pub fn warning(budget: &Budget, meter: &BudgetMeter, now_us: u64, currency: &str
         "budget {} of {}: {}{until}",
         budget.name,
         budget.scope,
-        spent_words(budget, meter, now_us, currency)
+        spent_words(budget, meter, now_us, policy)
     )
 }

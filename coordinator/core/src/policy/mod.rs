@@ -9,6 +9,7 @@ pub mod arrays;
 pub mod autoscale;
 pub mod budgets;
 pub mod canary;
+pub mod finance;
 mod fit;
 mod form;
 mod nodes;

@@ -2,7 +2,7 @@
 //!
 //! Each budget keeps one sum that grows in proportion to time, so that neither admission nor a plan
 //! looks at runs. It is counted anew, over every run that the state knows, only when the budget is
-//! set or a tenant moves. What happens at a moment (a warning, the amount, the end of a period) is
+//! set, a tenant moves or the time zone changes. What happens at a moment (a warning, the amount, the end of a period) is
 //! found by its moment and goes to the audit once.
 
 use super::commands::Record;
@@ -203,7 +203,7 @@ impl State {
             &account.budget,
             &account.meter,
             self.time_us,
-            &self.policy.currency,
+            &self.policy,
         ))
     }
 
@@ -212,12 +212,7 @@ impl State {
         self.budgets_of(tenant, spec)
             .filter(|account| account.meter.warned)
             .map(|account| {
-                budgets::warning(
-                    &account.budget,
-                    &account.meter,
-                    self.time_us,
-                    &self.policy.currency,
-                )
+                budgets::warning(&account.budget, &account.meter, self.time_us, &self.policy)
             })
             .collect()
     }
@@ -295,7 +290,7 @@ impl State {
                     Some("budget.reached")
                 }
                 Some((_, BudgetMoment::PeriodEnds)) => {
-                    meter.begin_period(budget, until_us);
+                    meter.begin_period(budget, &self.policy.time_zone, until_us);
                     None
                 }
                 None => None,
@@ -343,12 +338,17 @@ impl State {
 
     /// A tenant has moved: what it has spent counts where it is now.
     pub(super) fn recount_tenants_budgets(&mut self) {
-        let of_tenants: Vec<Budget> = self
+        self.recount_budgets(|budget| matches!(budget.scope, BudgetScope::Tenant(_)));
+    }
+
+    /// Counts some budgets again, each in the period that the calendar gives it now.
+    pub(super) fn recount_budgets(&mut self, is_affected: fn(&Budget) -> bool) {
+        let affected: Vec<Budget> = self
             .budgets()
             .map(|account| account.budget.clone())
-            .filter(|budget| matches!(budget.scope, BudgetScope::Tenant(_)))
+            .filter(is_affected)
             .collect();
-        for budget in of_tenants {
+        for budget in affected {
             let account = self.counted(budget);
             self.budgets.insert(account);
         }
@@ -405,9 +405,10 @@ impl State {
 
     /// Counts a budget over every run that the state knows.
     fn counted(&self, budget: Budget) -> BudgetAccount {
-        let mut meter = BudgetMeter::new(&budget, self.time_us, 0, 0);
+        let zone = &self.policy.time_zone;
+        let mut meter = BudgetMeter::new(&budget, zone, self.time_us, 0, 0);
         let (spent, rate) = self.charged_to(&budget.scope, meter.period_start_us);
-        meter = BudgetMeter::new(&budget, self.time_us, spent, rate);
+        meter = BudgetMeter::new(&budget, zone, self.time_us, spent, rate);
         if let Some(known) = self.budgets.accounts.get(&budget.name)
             && known.meter.period_start_us == meter.period_start_us
         {

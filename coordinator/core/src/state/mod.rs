@@ -17,6 +17,7 @@ mod deployments;
 mod disconnects;
 mod earlier_audit;
 mod event;
+mod finance;
 mod first_node;
 mod frame;
 mod health;
@@ -78,9 +79,9 @@ pub use secrets::{GivenSecrets, MOST_SECRETS_OF_A_RUN};
 pub use tenants::LineUse;
 
 use crate::model::{
-    Array, ArrayId, BoundAgent, Cluster, Deployment, Epoch, ModelName, Node, NodeName,
-    OutboxRecord, Policy, Pool, PoolName, Roster, Run, RunId, Tenant, TenantName, TenantTree,
-    Token, without_tenant,
+    Array, ArrayId, BoundAgent, Cluster, Deployment, Epoch, FinanceHistory, ModelName, Node,
+    NodeName, OutboxRecord, Policy, Pool, PoolName, Roster, Run, RunId, Tenant, TenantName,
+    TenantTree, Token, without_tenant,
 };
 use crate::policy::{Refusal, RefusalKind, Surroundings};
 use index::Derived;
@@ -118,6 +119,8 @@ pub struct State {
     live: BTreeSet<RunId>,
     #[serde(default)]
     budgets: Budgets,
+    #[serde(default, skip_serializing_if = "FinanceHistory::is_empty")]
+    finance_history: FinanceHistory,
     /// How long ended runs took, by which the duration of others is estimated.
     #[serde(default, skip_serializing_if = "RunHistory::is_empty")]
     history: RunHistory,
@@ -199,6 +202,7 @@ impl Default for State {
             runs: BTreeMap::new(),
             live: BTreeSet::new(),
             budgets: Budgets::default(),
+            finance_history: FinanceHistory::default(),
             history: RunHistory::default(),
             recent: BTreeMap::new(),
             arrays: BTreeMap::new(),
@@ -279,6 +283,7 @@ impl State {
                 self.follow_pipelines(&mut events);
                 self.follow_runs(&mut events);
                 self.notify_of_ends(&events);
+                self.follow_finance(&events);
                 if events.iter().any(Event::is_change) {
                     let detail = record.map_or_else(
                         || earlier_audit::detail(command),
@@ -406,6 +411,7 @@ impl State {
             nodes: self.nodes.clone(),
             live: self.live.clone(),
             budgets: self.budgets.clone(),
+            finance_history: FinanceHistory::default(),
             derived: self.derived.clone(),
             history: RunHistory::default(),
             recent: self.recent.clone(),

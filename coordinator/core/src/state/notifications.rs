@@ -235,7 +235,7 @@ impl State {
         };
         let scope = budget.scope.clone();
         let title = format!("budget {name} of {scope} {standing}");
-        let spent = budgets::spent_words(budget, meter, at_us, &self.policy.currency);
+        let spent = budgets::spent_words(budget, meter, at_us, &self.policy);
         let text = format!("{spent}\nDetails: platform budgets show {name}");
         let notice = Notice::new(at_us, Topic::Budget, name, &title, &text);
         self.queue_notice(&notice, &|state, owner| match (&scope, owner) {

@@ -70,6 +70,7 @@ impl State {
         }
         let borrowed_milli = self.check_quota(&tenant, &pool, &spec, asked)?;
         let demand = self.policy.demand(&spec);
+        let discount = self.policy.discount_percent(&self.tenants, &tenant, &spec);
         let distinct: BTreeSet<_> = placement
             .members
             .iter()
@@ -80,7 +81,7 @@ impl State {
         }
         let mut members = Vec::with_capacity(placement.members.len());
         for member in &placement.members {
-            members.push(self.check_member(&demand, &pool, member)?);
+            members.push(self.check_member(&demand, discount, &pool, member)?);
         }
         let memory_mib = members.iter().map(Member::gpu_memory_mib).sum();
         if let Some(reason) = self.over_memory_sum(&spec, memory_mib, |_| 0) {
@@ -178,6 +179,7 @@ impl State {
     fn check_member(
         &self,
         demand: &MemberDemand,
+        discount_percent: u32,
         pool: &PoolName,
         placement: &super::MemberPlacement,
     ) -> Result<Member, String> {
@@ -223,7 +225,9 @@ impl State {
                 share_milli: grant.share_milli,
                 memory_mib: grant.memory_mib,
                 simulated: device.simulated,
-                price_per_gpu_hour_micro: self.policy.price_per_gpu_hour_micro(&device.model),
+                price_per_gpu_hour_micro: self
+                    .policy
+                    .charged_price_micro(&device.model, discount_percent),
                 later_prices: Vec::new(),
             });
         }

@@ -1,7 +1,7 @@
 //! Prices come into effect at their moment, and every live grant is charged by them from then on.
 
 use super::State;
-use crate::model::{MemberPhase, Node, Policy, ScheduledPrice, utc_text};
+use crate::model::{MemberPhase, Node, Policy, ScheduledPrice};
 use crate::policy::Refusal;
 
 /// Prices to come: a few changes a year of a few dozen models.
@@ -48,6 +48,7 @@ impl State {
                 .gpu_hour_price_micro
                 .insert(price.gpu_model, price.price_per_gpu_hour_micro);
             self.charge_live_grants(price.from_us);
+            self.record_prices(price.from_us);
         }
     }
 
@@ -59,6 +60,9 @@ impl State {
             let Some(run) = self.runs.get_mut(id) else {
                 continue;
             };
+            let discount = self
+                .policy
+                .discount_percent(&self.tenants, &run.tenant, &run.spec);
             let Some(attempt) = run.attempts.last_mut() else {
                 continue;
             };
@@ -70,7 +74,7 @@ impl State {
                 .filter(|member| member.phase != MemberPhase::Ended)
                 .flat_map(|member| &mut member.devices)
             {
-                let price = self.policy.price_per_gpu_hour_micro(&grant.model);
+                let price = self.policy.charged_price_micro(&grant.model, discount);
                 if price != grant.price_now_micro() {
                     less += grant.charge_rate();
                     grant.charge_from(granted_us, from_us, price);
@@ -113,9 +117,9 @@ impl State {
             if price.from_us <= self.time_us {
                 return Err(Refusal::refused(format!(
                     "the price of {model} cannot be in effect from {}: that has passed, and what was charged stays",
-                    utc_text(price.from_us)
+                    policy.time_zone.text(price.from_us)
                 ))
-                .allowed(format!("a moment after {}", utc_text(self.time_us)))
+                .allowed(format!("a moment after {}", policy.time_zone.text(self.time_us)))
                 .hint("leave out --from to have it in effect at once"));
             }
         }
@@ -125,7 +129,7 @@ impl State {
             return Err(Refusal::invalid(format!(
                 "{} has two prices from {}",
                 pair[0].gpu_model,
-                utc_text(pair[0].from_us)
+                policy.time_zone.text(pair[0].from_us)
             ))
             .allowed("one price for each model and moment"));
         }

@@ -77,12 +77,16 @@ impl State {
     pub(super) fn set_policy(&mut self, policy: &Policy) -> Outcome {
         let scheduled_prices = self.check_policy(policy)?;
         self.pace_recent(policy.fair_share_half_life_ms);
+        let is_new_calendar = self.policy.time_zone != policy.time_zone;
         self.policy = Policy {
             version: self.policy.version + 1,
             scheduled_prices,
             ..policy.clone()
         };
         self.charge_live_grants(self.time_us);
+        if is_new_calendar {
+            self.recount_budgets(|_| true);
+        }
         self.recount_memory();
         Ok(vec![Event::SettingsChanged])
     }
@@ -174,6 +178,7 @@ impl State {
         })?;
         check_idle_policy(&policy.idle)?;
         policy::priorities::check_classes(policy, &self.tenants)?;
+        policy::finance::check(policy, &self.tenants)?;
         policy::serving::check_policy(&policy.serving)?;
         if let Some(image) = &policy.default_image {
             policy::check_image(image)?;

@@ -70,6 +70,9 @@ impl State {
             // What it holds leaves those above it and counts for those it comes under.
             self.reindex();
             self.recount_tenants_budgets();
+            if !self.policy.finance.discounts.is_empty() {
+                self.charge_live_grants(self.time_us);
+            }
         }
         if let Some(weight) = weight {
             self.tenants.change(name, |tenant| tenant.weight = weight);

@@ -354,6 +354,22 @@ pub fn table(policy: &Value) -> Vec<Line> {
             Anyone(PlatformAdmin),
         ),
         ("GET", "/v1/cost", "?by=run", none(), Anyone(Viewer)),
+        (
+            "GET",
+            "/v1/cost/export",
+            "?month=2020-01",
+            none(),
+            Anyone(Viewer),
+        ),
+        (
+            "GET",
+            "/v1/cost/chargeback",
+            "?month=2020-01",
+            none(),
+            Anyone(Viewer),
+        ),
+        ("GET", "/v1/prices", "", none(), Anyone(Viewer)),
+        ("GET", "/v1/time-zone", "", none(), Anyone(Viewer)),
         ("GET", "/v1/adoption", "", none(), Anyone(PlatformAdmin)),
         (
             "GET",

@@ -18,6 +18,7 @@ mod explain;
 mod fair_share;
 mod faults;
 mod fencing;
+mod finance;
 mod frameworks;
 mod gang_networks;
 mod gangs;

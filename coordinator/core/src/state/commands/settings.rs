@@ -3,8 +3,8 @@
 use super::changes;
 use super::{Applied, Record};
 use crate::model::{
-    Budget, DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, HealthPolicy, PACKAGE_INDEXES_LEVEL, Policy,
-    PoolName, PoolOrder,
+    Budget, DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, HealthPolicy, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL,
+    Policy, PoolName, PoolOrder,
 };
 use crate::state::{Event, Outcome, State};
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,9 @@ pub struct SetPolicy {
 
 impl Applied for SetPolicy {
     fn feature_level(&self) -> u32 {
-        let own = if !self.policy.package_indexes.is_empty() {
+        let own = if !self.policy.time_zone.is_utc() || !self.policy.finance.is_default() {
+            PEOPLE_LEVEL
+        } else if !self.policy.package_indexes.is_empty() {
             PACKAGE_INDEXES_LEVEL
         } else if self.policy.default_image.is_some() {
             DEFAULT_IMAGE_LEVEL
@@ -73,7 +75,14 @@ impl Applied for SetPolicy {
     }
 
     fn record(&self, state: &State) -> Record {
-        changes(state.policy(), &*self.policy)
+        // A zone has hundreds of offsets. Its name and their number say what changed.
+        let [before, after] = [state.policy(), &*self.policy].map(|policy| {
+            let mut policy = policy.clone();
+            let offsets = std::mem::take(&mut policy.time_zone.offsets);
+            (policy, offsets)
+        });
+        let offsets = (before.1 != after.1).then_some(after.1.len());
+        changes(&before.0, &after.0).with("time_zone_offsets", &offsets)
     }
 }
 

@@ -11,6 +11,7 @@ mod deployments;
 mod disconnects;
 mod driver_reserve;
 mod ends;
+mod finance;
 mod first_node;
 mod guardrails;
 mod health;

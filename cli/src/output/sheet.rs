@@ -1,0 +1,101 @@
+//! Tables as files. A spreadsheet reads plain CSV by the habits of its country: `12.50` may become text or a date, and a
+//! comma may separate nothing. [`spreadsheet`] avoids everything that depends on them.
+
+use super::tables::{csv_cell, plain};
+use platform_proto::http::exact_amount;
+
+/// A value of a table.
+#[derive(Debug, Clone)]
+pub enum Cell {
+    /// Stays text.
+    Text(String),
+    /// A whole number.
+    Whole(u64),
+    /// A number in millionths.
+    Micro(u64),
+}
+
+/// Column names and rows.
+#[derive(Debug, Clone)]
+pub struct Sheet {
+    /// Names of the columns.
+    pub heading: Vec<String>,
+    /// Values.
+    pub rows: Vec<Vec<Cell>>,
+}
+
+impl Sheet {
+    fn lines(&self, separator: &str, write: fn(&Cell) -> String) -> String {
+        let heading: Vec<Cell> = self.heading.iter().cloned().map(Cell::Text).collect();
+        let line =
+            |row: &Vec<Cell>| row.iter().map(write).collect::<Vec<_>>().join(separator) + "\r\n";
+        [&heading].into_iter().chain(&self.rows).map(line).collect()
+    }
+}
+
+/// RFC 4180 with decimal points, for programs.
+pub fn csv(sheet: &Sheet) -> String {
+    sheet.lines(",", |cell| match cell {
+        Cell::Text(text) => csv_cell(text),
+        Cell::Whole(number) => number.to_string(),
+        Cell::Micro(micro) => exact_amount(*micro),
+    })
+}
+
+/// UTF-16 with tabs, which Excel splits into columns whatever its list separator. Fractions are divisions, which need no
+/// decimal mark.
+pub fn spreadsheet(sheet: &Sheet) -> Vec<u8> {
+    let text = sheet.lines("\t", |cell| match cell {
+        Cell::Text(text) => text_cell(text),
+        Cell::Whole(number) => number.to_string(),
+        Cell::Micro(micro) => format!("={micro}/1000000"),
+    });
+    "\u{feff}"
+        .encode_utf16()
+        .chain(text.encode_utf16())
+        .flat_map(u16::to_le_bytes)
+        .collect()
+}
+
+fn text_cell(text: &str) -> String {
+    // Else `2026-11` becomes a date and the cost centre `0042` a number. None of these characters can end the quotes.
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-./:".contains(letter);
+    if text.starts_with(|first: char| first.is_ascii_digit()) && text.chars().all(is_plain) {
+        return format!("=\"{text}\"");
+    }
+    let text = plain(text).replace('"', "\"\"");
+    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) {
+        "'"
+    } else {
+        ""
+    };
+    format!("\"{guard}{text}\"")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spreadsheet_gets_no_decimal_mark_and_computes_no_name() {
+        let names = ["2026-11", "größe, \"x\"", "=1+1", "1\"&A1&\""];
+        let sheet = Sheet {
+            heading: vec!["key".to_owned(), "cost".to_owned()],
+            rows: names
+                .map(|name| vec![Cell::Text(name.to_owned()), Cell::Micro(12_500_001)])
+                .into(),
+        };
+        let bytes = spreadsheet(&sheet);
+        let units: Vec<u16> = bytes
+            .chunks(2)
+            .map(|pair| u16::from_le_bytes([pair[0], pair[1]]))
+            .collect();
+        assert_eq!(
+            String::from_utf16(&units)
+                .unwrap()
+                .replace("\t=12500001/1000000\r\n", "|"),
+            "\u{feff}\"key\"\t\"cost\"\r\n=\"2026-11\"|\"größe, \"\"x\"\"\"|\"'=1+1\"|\"1\"\"&A1&\"\"\"|"
+        );
+        assert!(csv(&sheet).starts_with("key,cost\r\n2026-11,12.500001\r\n"));
+    }
+}

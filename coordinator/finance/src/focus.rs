@@ -1,0 +1,281 @@
+//! A statement as rows and columns of FOCUS 1.2, the FinOps Open Cost and Usage Specification.
+//!
+//! `BilledCost` adds up to the ledger. Usage is billed at its list price and a discount is a credit beside it. Idle devices
+//! are not in the ledger, so they bill nothing and show their worth in `ListCost`.
+
+use crate::statement::{Resource, Statement, Use};
+use coordinator_core::model::CHARGE_PER_MICRO;
+
+/// Decimal places of every number: with fewer, price times quantity would not give the cost of a short run.
+pub(crate) const PLACES: u32 = 12;
+const PER_MICRO: i128 = 10_i128.pow(PLACES - 6);
+const ONE: i128 = 10_i128.pow(PLACES);
+const PROVIDER: &str = "ML Platform";
+const UNIT: &str = "GPU-Hours";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Usage,
+    Discount,
+    Idle,
+}
+
+/// One charge. Numbers have [`PLACES`] decimal places.
+pub(crate) struct Row<'a> {
+    statement: &'a Statement,
+    kind: Kind,
+    /// Absent for idle devices.
+    used: Option<&'a Use>,
+    day: (u64, u64),
+    device_model: &'a str,
+    list_price_micro: u64,
+    gpu_milli_us: u128,
+    billed: i128,
+}
+
+/// How a column gets its values. `None` is null.
+#[derive(Clone, Copy)]
+pub(crate) enum Column {
+    Text(fn(&Row<'_>) -> Option<String>),
+    Number(fn(&Row<'_>) -> Option<i128>),
+    /// Microseconds since 1970, in whole seconds.
+    Time(fn(&Row<'_>) -> u64),
+}
+use Column::{Number, Text, Time};
+
+/// The columns of FOCUS that apply, then the platform's own.
+pub(crate) const COLUMNS: &[(&str, Column)] = &[
+    ("BilledCost", Number(|row| Some(row.billed))),
+    ("BillingAccountId", Text(|_| text("platform"))),
+    ("BillingAccountName", Text(|_| text(PROVIDER))),
+    ("BillingCurrency", Text(|row| text(&row.statement.currency))),
+    ("BillingPeriodEnd", Time(|row| row.statement.month.end_us)),
+    (
+        "BillingPeriodStart",
+        Time(|row| row.statement.month.start_us),
+    ),
+    (
+        "ChargeCategory",
+        Text(|row| row.by_kind("Usage", "Credit", "Usage")),
+    ),
+    ("ChargeClass", Text(|_| None)),
+    ("ChargeDescription", Text(|row| Some(row.description()))),
+    ("ChargeFrequency", Text(|_| text("Usage-Based"))),
+    ("ChargePeriodEnd", Time(|row| row.day.1)),
+    ("ChargePeriodStart", Time(|row| row.day.0)),
+    // The rules for `ConsumedQuantity` read it.
+    ("CommitmentDiscountStatus", Text(|_| None)),
+    (
+        "ConsumedQuantity",
+        Number(|row| row.hours().map(|hours| row.unless_idle(hours))),
+    ),
+    ("ConsumedUnit", Text(|row| row.hours().and(text(UNIT)))),
+    (
+        "ContractedCost",
+        Number(|row| Some(row.unless_idle(row.list_cost()))),
+    ),
+    ("ContractedUnitPrice", Number(|row| row.contracted_price())),
+    ("EffectiveCost", Number(|row| Some(row.billed))),
+    ("InvoiceId", Text(|_| None)),
+    ("InvoiceIssuerName", Text(|_| text(PROVIDER))),
+    ("ListCost", Number(|row| Some(row.list_cost()))),
+    ("ListUnitPrice", Number(|row| row.list_price())),
+    (
+        "PricingCategory",
+        Text(|row| row.hours().and(text("Standard"))),
+    ),
+    ("PricingCurrency", Text(|row| text(&row.statement.currency))),
+    (
+        "PricingCurrencyContractedUnitPrice",
+        Number(|row| row.contracted_price()),
+    ),
+    (
+        "PricingCurrencyEffectiveCost",
+        Number(|row| Some(row.billed)),
+    ),
+    (
+        "PricingCurrencyListUnitPrice",
+        Number(|row| row.list_price()),
+    ),
+    ("PricingQuantity", Number(|row| row.hours())),
+    ("PricingUnit", Text(|row| row.hours().and(text(UNIT)))),
+    ("ProviderName", Text(|_| text(PROVIDER))),
+    ("PublisherName", Text(|_| text(PROVIDER))),
+    ("ResourceId", Text(|row| row.resource_id())),
+    ("ResourceName", Text(|row| row.resource_name())),
+    (
+        "ResourceType",
+        Text(|row| row.by_resource("Run", "Model Version")),
+    ),
+    ("ServiceCategory", Text(|_| text("AI and Machine Learning"))),
+    (
+        "ServiceName",
+        Text(|row| {
+            row.by_resource("Runs", "Model Serving")
+                .or(text("GPU Capacity"))
+        }),
+    ),
+    ("ServiceSubcategory", Text(|_| text("Machine Learning"))),
+    ("SkuId", Text(|row| text(row.device_model))),
+    ("SkuMeter", Text(|_| text("GPU Time"))),
+    ("SkuPriceDetails", Text(|_| None)),
+    ("SkuPriceId", Text(|row| row.price_id())),
+    ("SubAccountId", Text(|row| text(row.used?.tenant.as_str()))),
+    (
+        "SubAccountName",
+        Text(|row| text(row.used?.tenant.as_str())),
+    ),
+    ("Tags", Text(|row| row.tags())),
+    (
+        "x_ChargeType",
+        Text(|row| row.by_kind("Usage", "Discount", "Idle")),
+    ),
+    ("x_CostCentre", Text(|row| row.used?.cost_centre.clone())),
+    ("x_Model", Text(|row| row.used?.model.clone())),
+    ("x_Pool", Text(|row| text(row.used?.pool.as_str()))),
+    ("x_RunName", Text(|row| text(row.run()?.0))),
+    (
+        "x_Simulated",
+        Text(|row| Some(row.used?.simulated.to_string())),
+    ),
+    ("x_User", Text(|row| text(row.run()?.1))),
+];
+
+fn text(text: &str) -> Option<String> {
+    Some(text.to_owned())
+}
+
+/// The rows of a statement: usage with its discounts by day, then idle devices by day.
+pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
+    let mut rows = Vec::new();
+    for (used, amount) in &statement.uses {
+        let row = |kind, billed_micro: i128| Row {
+            statement,
+            kind,
+            used: Some(used),
+            day: used.day,
+            device_model: &used.device_model,
+            list_price_micro: used.list_price_micro,
+            gpu_milli_us: amount.gpu_milli_us,
+            billed: billed_micro * PER_MICRO,
+        };
+        let discount_micro = i128::from(amount.discount_micro);
+        rows.push(row(
+            Kind::Usage,
+            i128::from(amount.charged_micro) + discount_micro,
+        ));
+        if discount_micro > 0 {
+            rows.push(row(Kind::Discount, -discount_micro));
+        }
+    }
+    rows.extend(
+        statement
+            .idle()
+            .into_iter()
+            .map(|(idle, gpu_milli_us)| Row {
+                statement,
+                kind: Kind::Idle,
+                used: None,
+                day: idle.day,
+                device_model: idle.device_model,
+                list_price_micro: idle.list_price_micro,
+                gpu_milli_us,
+                billed: 0,
+            }),
+    );
+    rows
+}
+
+impl Row<'_> {
+    fn by_kind(&self, usage: &str, discount: &str, idle: &str) -> Option<String> {
+        text(match self.kind {
+            Kind::Usage => usage,
+            Kind::Discount => discount,
+            Kind::Idle => idle,
+        })
+    }
+
+    fn by_resource(&self, run: &str, model_version: &str) -> Option<String> {
+        text(match self.used?.resource {
+            Resource::Run { .. } => run,
+            Resource::ModelVersion(_) => model_version,
+        })
+    }
+
+    fn unless_idle(&self, number: i128) -> i128 {
+        if self.kind == Kind::Idle { 0 } else { number }
+    }
+
+    /// A credit has no quantity and no unit price.
+    fn hours(&self) -> Option<i128> {
+        let hours = self.gpu_milli_us * ONE.unsigned_abs() / CHARGE_PER_MICRO;
+        (self.kind != Kind::Discount).then_some(hours.cast_signed())
+    }
+
+    fn list_price(&self) -> Option<i128> {
+        self.hours()
+            .and(Some(i128::from(self.list_price_micro) * PER_MICRO))
+    }
+
+    fn contracted_price(&self) -> Option<i128> {
+        self.list_price().map(|price| self.unless_idle(price))
+    }
+
+    /// FOCUS wants the product here, where the ledger rounds each of its rows down to a millionth.
+    fn list_cost(&self) -> i128 {
+        let cost = |hours: i128| hours.saturating_mul(self.list_price_micro.into()) / 1_000_000;
+        self.hours().map_or(self.billed, cost)
+    }
+
+    fn price_id(&self) -> Option<String> {
+        let (model, micro) = (self.device_model, self.list_price_micro);
+        self.hours().map(|_| format!("{model}/{micro}"))
+    }
+
+    fn description(&self) -> String {
+        let model = self.device_model;
+        match (self.kind, self.used) {
+            (Kind::Discount, Some(used)) => {
+                format!("Discount of {} % on {model}", used.discount_percent)
+            }
+            (Kind::Idle, _) => format!("Idle {model}: held by no run"),
+            _ => format!("Use of {model}"),
+        }
+    }
+
+    /// Name and user.
+    fn run(&self) -> Option<(&str, &str)> {
+        match &self.used?.resource {
+            Resource::Run { name, user, .. } => Some((name, user.as_str())),
+            Resource::ModelVersion(_) => None,
+        }
+    }
+
+    fn resource_id(&self) -> Option<String> {
+        let used = self.used?;
+        Some(match &used.resource {
+            Resource::Run { id, .. } => id.to_string(),
+            Resource::ModelVersion(version) => {
+                format!("{}/v{version}", used.model.as_deref().unwrap_or_default())
+            }
+        })
+    }
+
+    /// The validator of FOCUS accepts only ASCII in its columns. `x_RunName` has every name as it is.
+    fn resource_name(&self) -> Option<String> {
+        let name = self.run().map(|(name, _)| name);
+        let name = name.filter(|name| name.is_ascii() && !name.is_empty());
+        name.map_or_else(|| self.resource_id(), text)
+    }
+
+    /// JSON, with escapes for everything that is not ASCII.
+    fn tags(&self) -> Option<String> {
+        let tags = Some(&self.used?.tags).filter(|tags| !tags.is_empty())?;
+        let json = serde_json::to_string(tags).ok()?;
+        let escaped = json.encode_utf16().map(|unit| match u8::try_from(unit) {
+            Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+            _ => format!("\\u{unit:04x}"),
+        });
+        Some(escaped.collect())
+    }
+}

@@ -1,0 +1,86 @@
+//! A month of the platform's calendar, with the prices, devices and rules that it had.
+
+use coordinator_core::model::{
+    ChargebackRules, Date, FinanceHistory, NodeDevices, NodeName, PriceList, Zone,
+};
+use std::collections::BTreeMap;
+
+/// The first day of a month that is written `2026-11`.
+pub fn parse_month(text: &str) -> Option<Date> {
+    let number = |digits: &str, count| {
+        let is_plain = digits.len() == count && digits.bytes().all(|byte| byte.is_ascii_digit());
+        digits.parse::<u64>().ok().filter(|_| is_plain)
+    };
+    let (year, month) = text.split_once('-')?;
+    let (year, month) = (number(year, 4)?, number(month, 2)?);
+    ((1970..9999).contains(&year) && (1..=12).contains(&month)).then_some(Date {
+        year,
+        month,
+        day: 1,
+    })
+}
+
+/// A month, as far as it has passed.
+#[derive(Debug, Clone)]
+pub struct Month {
+    /// `2026-11`.
+    pub name: String,
+    /// Its first moment, in microseconds since 1970.
+    pub start_us: u64,
+    /// The first moment of the next month.
+    pub end_us: u64,
+    /// Its end, or the present while it lasts.
+    pub until_us: u64,
+    /// The rules in force at `until_us`.
+    pub rules: ChargebackRules,
+    pub(crate) slices: Vec<Slice>,
+    pub(crate) devices: BTreeMap<NodeName, Vec<NodeDevices>>,
+}
+
+/// A day, or the part of one between changes of the price list.
+#[derive(Debug, Clone)]
+pub(crate) struct Slice {
+    pub start_us: u64,
+    pub end_us: u64,
+    /// Start and end of its day.
+    pub day: (u64, u64),
+    /// Absent: before prices were recorded.
+    pub prices: Option<PriceList>,
+}
+
+impl Month {
+    /// The month in which a date lies.
+    pub fn new(zone: &Zone, date: Date, now_us: u64, history: &FinanceHistory) -> Self {
+        let name = date.month_text();
+        let (start_us, end_us) = zone.month(date);
+        let until_us = now_us.clamp(start_us, end_us);
+        let mut slices = Vec::new();
+        let mut at_us = start_us;
+        while at_us < until_us {
+            let day = zone.day(at_us);
+            let begun = history.prices.partition_point(|list| list.from_us <= at_us);
+            let change_us = history
+                .prices
+                .get(begun)
+                .map_or(u64::MAX, |next| next.from_us);
+            let end_us = day.1.min(change_us).min(until_us);
+            slices.push(Slice {
+                start_us: at_us,
+                end_us,
+                day,
+                prices: history.prices[..begun].last().cloned(),
+            });
+            at_us = end_us;
+        }
+        let rules = history.rules.range(..=name.clone()).next_back();
+        Self {
+            rules: rules.map(|(_, rules)| rules.clone()).unwrap_or_default(),
+            name,
+            start_us,
+            end_us,
+            until_us,
+            slices,
+            devices: history.devices.clone(),
+        }
+    }
+}

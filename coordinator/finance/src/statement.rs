@@ -1,0 +1,216 @@
+//! A month's ledger rows, summed by day and by run or model version, and the time in which devices were held by nobody.
+
+use crate::month::{Month, Slice};
+use coordinator_core::model::{
+    ChargebackRules, LedgerRow, NodeDevices, NodeName, PoolName, RunId, TenantName, UserName,
+    WHOLE_DEVICE_MILLI, cost_micro, discounted_micro, gpu_milli_us,
+};
+use std::collections::BTreeMap;
+
+/// The runs that deployments made, each with its name and the version of the model that it served.
+pub type Served = BTreeMap<RunId, (String, u64)>;
+
+/// What used the devices.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Resource {
+    Run {
+        id: RunId,
+        name: String,
+        user: UserName,
+    },
+    /// All replicas of a version, and the run that validated it.
+    ModelVersion(u64),
+}
+
+/// What the ledger rows of one sum have in common.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Use {
+    pub day: (u64, u64),
+    pub resource: Resource,
+    pub model: Option<String>,
+    pub tenant: TenantName,
+    pub cost_centre: Option<String>,
+    pub pool: PoolName,
+    pub tags: BTreeMap<String, String>,
+    pub device_model: String,
+    pub simulated: bool,
+    pub list_price_micro: u64,
+    pub discount_percent: u32,
+}
+
+/// A sum of ledger rows.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Amount {
+    pub gpu_milli_us: u128,
+    /// What the ledger charged, after the discount.
+    pub charged_micro: u64,
+    pub discount_micro: u64,
+}
+
+/// Devices of one model that no run held, in one day and at one list price.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Idle<'a> {
+    pub day: (u64, u64),
+    pub device_model: &'a str,
+    pub list_price_micro: u64,
+}
+
+/// What was charged in a month.
+#[derive(Debug, Clone)]
+pub struct Statement {
+    /// Its month.
+    pub month: Month,
+    /// ISO 4217 code.
+    pub currency: String,
+    /// Whether it gets the rows of all tenants. Only then does it know the shared cost.
+    pub is_whole: bool,
+    served: Served,
+    pub(crate) uses: BTreeMap<Use, Amount>,
+    /// For each slice of the month, by node and device model.
+    held: BTreeMap<(NodeName, String), Vec<u128>>,
+}
+
+impl Statement {
+    /// A statement without rows.
+    pub fn new(month: Month, currency: String, served: Served, is_whole: bool) -> Self {
+        Self {
+            month,
+            currency,
+            is_whole,
+            served,
+            uses: BTreeMap::new(),
+            held: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the part of a ledger row that lies within the month.
+    pub fn add(&mut self, row: &LedgerRow) {
+        let Some(device_model) = &row.device_model else {
+            return;
+        };
+        // Names are compared because a database may hold runs of an earlier data folder, with the same ids.
+        let resource = match self.served.get(&row.run) {
+            Some((name, version)) if *name == row.run_name => Resource::ModelVersion(*version),
+            _ => Resource::Run {
+                id: row.run,
+                name: row.run_name.clone(),
+                user: row.user.clone(),
+            },
+        };
+        let cost_centre = cost_centre(&self.month.rules, row);
+        let slices = &self.month.slices;
+        let held = self.held.entry((row.node.clone(), device_model.clone()));
+        let held = held.or_insert_with(|| vec![0; slices.len()]);
+        for (slice, held) in slices.iter().zip(held) {
+            let (start_us, end_us) = (
+                row.start_us.max(slice.start_us),
+                row.end_us.min(slice.end_us),
+            );
+            if start_us >= end_us {
+                continue;
+            }
+            let (list_price_micro, discount_percent) = list_price(slice, device_model, row);
+            let key = Use {
+                day: slice.day,
+                resource: resource.clone(),
+                model: row.model.clone(),
+                tenant: row.tenant.clone(),
+                cost_centre: cost_centre.map(str::to_owned),
+                pool: row.pool.clone(),
+                tags: row.tags.clone(),
+                device_model: device_model.clone(),
+                simulated: row.simulated,
+                list_price_micro,
+                discount_percent,
+            };
+            let time = gpu_milli_us(row.share_milli, start_us, end_us);
+            let charged_micro = row.cost_within_micro(start_us, end_us);
+            let amount = self.uses.entry(key).or_default();
+            *held += time;
+            amount.gpu_milli_us += time;
+            amount.charged_micro = amount.charged_micro.saturating_add(charged_micro);
+            if discount_percent > 0 {
+                let discount_micro =
+                    cost_micro(time, list_price_micro).saturating_sub(charged_micro);
+                amount.discount_micro = amount.discount_micro.saturating_add(discount_micro);
+            }
+        }
+    }
+
+    /// Thousandths of devices times microseconds in which nodes were there and no run held them.
+    pub(crate) fn idle(&self) -> BTreeMap<Idle<'_>, u128> {
+        let mut idle = BTreeMap::new();
+        if !self.is_whole {
+            return idle;
+        }
+        for (index, slice) in self.month.slices.iter().enumerate() {
+            let Some(prices) = &slice.prices else {
+                continue;
+            };
+            for (node, history) in &self.month.devices {
+                for (device_model, present) in present(history, slice) {
+                    let held = self.held.get(&(node.clone(), device_model.to_owned()));
+                    // A run that is kept on a lost node holds devices that do not count as present.
+                    let unused = present.saturating_sub(held.map_or(0, |held| held[index]));
+                    if unused > 0 {
+                        let key = Idle {
+                            day: slice.day,
+                            device_model,
+                            list_price_micro: prices.price_micro(device_model),
+                        };
+                        *idle.entry(key).or_default() += unused;
+                    }
+                }
+            }
+        }
+        idle
+    }
+}
+
+/// The cost centre of a ledger row: by the first of its tags that has one, else by its tenant or the nearest above.
+fn cost_centre<'a>(rules: &'a ChargebackRules, row: &LedgerRow) -> Option<&'a str> {
+    let tags = row
+        .tags
+        .iter()
+        .map(|(key, value)| format!("tag:{key}={value}"));
+    let tenants = std::iter::successors(Some(row.tenant.as_str()), |tenant| {
+        rules.parents.get(*tenant).map(String::as_str)
+    });
+    let mut selectors = tags.chain(tenants.map(|tenant| format!("tenant:{tenant}")));
+    let centre = selectors.find_map(|selector| rules.policy.cost_centres.get(&selector));
+    centre.map(String::as_str)
+}
+
+/// The list price behind a row, and its discount in percent. The ledger has only the price that was charged: where no
+/// discount of that time explains it, that price is the list price.
+fn list_price(slice: &Slice, device_model: &str, row: &LedgerRow) -> (u64, u32) {
+    let charged = row.price_per_gpu_hour_micro;
+    let discounted = slice.prices.as_ref().and_then(|prices| {
+        let list = prices.price_micro(device_model);
+        let mut percents = prices.discounts.values().copied();
+        let percent = percents
+            .find(|percent| list > charged && discounted_micro(list, *percent) == charged)?;
+        Some((list, percent))
+    });
+    discounted.unwrap_or((charged, 0))
+}
+
+/// Thousandths of devices times microseconds that a node had within a slice, by model.
+fn present<'a>(history: &'a [NodeDevices], slice: &Slice) -> BTreeMap<&'a str, u128> {
+    let mut present = BTreeMap::new();
+    let begun = history.partition_point(|devices| devices.from_us <= slice.start_us);
+    let mut end_us = slice.end_us;
+    let within = history.partition_point(|devices| devices.from_us < slice.end_us);
+    for devices in history[begun.saturating_sub(1)..within].iter().rev() {
+        let each = gpu_milli_us(
+            WHOLE_DEVICE_MILLI,
+            devices.from_us.max(slice.start_us),
+            end_us,
+        );
+        for (model, count) in &devices.by_model {
+            *present.entry(model.as_str()).or_default() += each * u128::from(*count);
+        }
+        end_us = devices.from_us;
+    }
+    present
+}
