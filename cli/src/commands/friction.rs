@@ -64,12 +64,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome 
         }
     }
     let report: FromBooks<FrictionReport> = client.get(&with_query("/v1/friction", &query)).await?;
+    let zone = time_zone::of_platform(client).await?;
     let period = args
         .since
         .as_ref()
         .map_or("this month", |_| "in this period");
     printer.report(&report, |paint| {
-        views::friction(&report.report, period, args.names, paint)
+        views::friction(&report.report, &zone, period, args.names, paint)
     })?;
     Ok(exit::DONE)
 }

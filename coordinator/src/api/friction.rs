@@ -4,7 +4,7 @@ use super::auth::{Call, Identity};
 use super::error::ApiError;
 use super::idempotency::IdempotencyKey;
 use super::{App, cost};
-use crate::support::{WEEK_US, friction, times};
+use crate::support::{WEEK_US, friction};
 use axum::Json;
 use axum::extract::{MatchedPath, Query, Request, State};
 use axum::http::{Method, StatusCode, header};
@@ -130,13 +130,16 @@ pub async fn report(
     Query(query): Query<FrictionQuery>,
 ) -> Result<Json<FromBooks<FrictionReport>>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
-    let (zone, counting) = app
-        .driver
-        .read(|state| (crate::calendar::zone(state), !state.support().counting_off));
+    let (zone, counting) = app.driver.read(|state| {
+        (
+            state.policy().time_zone.clone(),
+            !state.support().counting_off,
+        )
+    });
     let until_us = query.until_us.unwrap_or_else(crate::now_us);
     let since_us = query
         .since_us
-        .unwrap_or_else(|| times::month_start_us(until_us.saturating_sub(1), &zone));
+        .unwrap_or_else(|| zone.month(zone.date(until_us.saturating_sub(1))).0);
     let (since_us, until_us) = cost::window(Some(since_us), Some(until_us))?;
     let mut events = friction::events(&app.tracking, None).await?;
     events.retain(|(_, event)| (since_us..until_us).contains(&event.at_us));
@@ -165,8 +168,11 @@ fn actors(app: &App) -> BTreeMap<String, BTreeSet<String>> {
             .tokens()
             .values()
             .map(|token| (&token.user, &token.tenant));
+        let accounts = state
+            .accounts()
+            .map(|account| (&account.user, &account.tenant));
         let mut actors = BTreeMap::<String, BTreeSet<String>>::new();
-        for (user, tenant) in tokens {
+        for (user, tenant) in tokens.chain(accounts) {
             actors
                 .entry(user.to_string())
                 .or_default()

@@ -18,7 +18,7 @@ pub struct Person {
     pub first_us: u64,
 }
 
-/// Users who have access now, with tenant and role of their newest token.
+/// Users who have access now, with tenant and role of their account or else of their newest token.
 pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
     let tokens = state.tokens().values();
     let mut tokens: Vec<_> = tokens
@@ -38,6 +38,21 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
                 },
             );
         }
+    }
+    // The tokens of an account are short-lived, and say nothing about whether its owner is still there.
+    for account in state.accounts() {
+        let first_us = firsts
+            .get(&account.user)
+            .map_or(account.first_us, |first_us| account.first_us.min(*first_us));
+        let person = Person {
+            tenant: account.tenant.clone(),
+            role: account.role,
+            first_us,
+        };
+        match account.active {
+            true => people.insert(account.user.clone(), person),
+            false => people.remove(&account.user),
+        };
     }
     people
 }

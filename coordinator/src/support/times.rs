@@ -49,20 +49,11 @@ fn timestamp(at_us: u64) -> Timestamp {
     at.unwrap_or(Timestamp::MAX)
 }
 
-/// A time for people: `Tue 2027-01-12 14:00 CET`.
+/// A time for people: `Tue 2027-01-12 14:00 Europe/Berlin`.
 pub fn in_words(at_us: u64, zone: &TimeZone) -> String {
     let at = timestamp(at_us).to_zoned_datetime(zone.clone());
-    at.strftime("%a %Y-%m-%d %H:%M %Z").to_string()
-}
-
-/// When the month of this time began.
-pub fn month_start_us(at_us: u64, zone: &TimeZone) -> u64 {
-    let first = zone
-        .to_datetime(timestamp(at_us))
-        .first_of_month()
-        .start_of_day();
-    zone.to_timestamp(first)
-        .map_or(0, |start| start.as_microsecond().max(0) as u64)
+    let name = zone.iana_name().unwrap_or("UTC");
+    format!("{} {name}", at.strftime("%a %Y-%m-%d %H:%M"))
 }
 
 /// Which of the coming events, given as number and start in that order, is announced. It is the next one. If that was
@@ -91,46 +82,46 @@ mod tests {
                 "2027-03-23T14:00",
                 None,
                 "2027-03-23T13:59Z",
-                "Tue 2027-03-23 14:00 CET",
+                "Tue 2027-03-23 14:00 Europe/Berlin",
             ),
             ("2027-03-23T14:00", None, "2027-03-23T14:00Z", ""),
             (
                 "2027-03-23T14:00",
                 Some(Weekly),
                 "2027-03-24T00:00Z",
-                "Tue 2027-03-30 14:00 CEST",
+                "Tue 2027-03-30 14:00 Europe/Berlin",
             ),
             (
                 "2027-03-23T14:00",
                 Some(Fortnightly),
                 "2027-03-24T00:00Z",
-                "Tue 2027-04-06 14:00 CEST",
+                "Tue 2027-04-06 14:00 Europe/Berlin",
             ),
             // The fourth Tuesday, and the last one.
             (
                 "2027-03-23T14:00",
                 Some(Monthly),
                 "2027-05-26T00:00Z",
-                "Tue 2027-06-22 14:00 CEST",
+                "Tue 2027-06-22 14:00 Europe/Berlin",
             ),
             (
                 "2027-03-30T14:00",
                 Some(Monthly),
                 "2027-04-01T00:00Z",
-                "Tue 2027-04-27 14:00 CEST",
+                "Tue 2027-04-27 14:00 Europe/Berlin",
             ),
             // The clocks skip this time.
             (
                 "2027-03-21T02:30",
                 Some(Weekly),
                 "2027-03-22T00:00Z",
-                "Sun 2027-03-28 03:30 CEST",
+                "Sun 2027-03-28 03:30 Europe/Berlin",
             ),
             (
                 "2027-03-23T14:00",
                 Some(Weekly),
                 "2027-06-23T00:00Z",
-                "Tue 2027-06-29 14:00 CEST",
+                "Tue 2027-06-29 14:00 Europe/Berlin",
             ),
             ("2027-03-23T14:00", Some(Weekly), "2027-06-30T00:00Z", ""),
         ] {
@@ -151,19 +142,6 @@ mod tests {
                 "{start} {repeat:?} at {now}"
             );
         }
-    }
-
-    #[test]
-    fn a_month_begins_at_local_midnight() {
-        let zone = TimeZone::get("Pacific/Auckland").unwrap();
-        let now_us = "2027-01-31T12:00Z"
-            .parse::<Timestamp>()
-            .unwrap()
-            .as_microsecond() as u64;
-        assert_eq!(
-            in_words(month_start_us(now_us, &zone), &zone),
-            "Mon 2027-02-01 00:00 NZDT"
-        );
     }
 
     #[test]

@@ -128,7 +128,7 @@ pub struct CalendarView {
     /// Start of its current or next occurrence. Absent: it is over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_us: Option<u64>,
-    /// The same time for people, in the platform's time zone, for example `Tue 2027-01-12 14:00 CET`.
+    /// The same time for people, in the platform's time zone, for example `Tue 2027-01-12 14:00 Europe/Berlin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }

@@ -15,8 +15,10 @@ const OTHERS: f64 = 1.0;
 
 /// Name, weight and content. A test checks that no page of docs/ is missing.
 pub const PAGES: &[(&str, f64, &str)] = pages! {
+    "adoption.md" = OTHERS,
     "concepts.md" = OTHERS,
     "costs.md" = USERS,
+    "finance.md" = OTHERS,
     "getting-started.md" = USERS,
     "install.md" = OTHERS,
     "maintain.md" = OTHERS,
@@ -28,6 +30,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "scheduling.md" = OTHERS,
     "security.md" = OTHERS,
     "serve.md" = USERS,
+    "sign-on.md" = OTHERS,
     "support.md" = OTHERS,
     "troubleshooting.md" = USERS,
 };

@@ -2,9 +2,10 @@
 
 use super::explanation;
 use crate::output::Paint;
-use crate::output::amounts::{ago, duration, utc};
+use crate::output::amounts::{ago, duration};
 use crate::output::escapes::Strip;
 use crate::output::tables::{indented, pairs, plain, table};
+use coordinator_core::model::Zone;
 use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionReport};
 use platform_proto::http::{BuddyList, CalendarKind, CalendarView, HelpView};
 
@@ -18,11 +19,17 @@ fn count(number: u64, one: &str, several: &str) -> String {
 }
 
 /// `platform friction`. `period` is "this month" or the like.
-pub fn friction(report: &FrictionReport, period: &str, names: bool, paint: Paint) -> String {
+pub fn friction(
+    report: &FrictionReport,
+    zone: &Zone,
+    period: &str,
+    names: bool,
+    paint: Paint,
+) -> String {
     let mut text = format!(
         "Friction from {} to {}\n",
-        utc(report.since_us),
-        utc(report.until_us)
+        zone.text(report.since_us),
+        zone.text(report.until_us)
     );
     if !report.counting {
         text.push_str("counting is off; switch it on with: platform friction on\n");

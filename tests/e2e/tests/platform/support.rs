@@ -223,6 +223,7 @@ fn a_newcomer_gets_a_buddy_who_is_told_when_the_first_deployment_fails() {
 #[test]
 fn the_next_event_is_announced_once_a_week_in_each_place() {
     let mut platform = Platform::start();
+    admin(&platform, "policy set --time-zone Asia/Tokyo").expect(0);
     admin(
         &platform,
         "calendar add workshop Past --at 2020-01-07T14:00",
@@ -251,7 +252,7 @@ fn the_next_event_is_announced_once_a_week_in_each_place() {
     assert_eq!(run(&platform, "--quiet"), "");
     let first = run(&platform, "--detach");
     assert!(
-        first.contains("office hours: Questions (Tue ") && first.ends_with("14:00 UTC)\n"),
+        first.contains("office hours: Questions (Tue ") && first.ends_with("14:00 Asia/Tokyo)\n"),
         "{first}"
     );
     platform.crash_and_restart();
