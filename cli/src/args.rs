@@ -19,6 +19,7 @@ use crate::commands::invitation::Invite;
 use crate::commands::models::Models;
 use crate::commands::new::New;
 use crate::commands::nodes::Nodes;
+use crate::commands::notifications::Notifications;
 use crate::commands::open::Open;
 use crate::commands::people::People;
 use crate::commands::pipelines::Pipelines;
@@ -117,6 +118,9 @@ pub enum Command {
     Label(Label),
     /// Models that drift or have lost accuracy, and schedules that have paused themselves
     Alerts,
+    /// Get news by chat, e-mail or webhook: runs that end, budgets, approvals, drift, nodes
+    #[command(subcommand)]
+    Notifications(Notifications),
     /// Releases that want a second person's word
     #[command(subcommand)]
     Approvals(Approvals),

@@ -21,6 +21,7 @@ pub mod invitation;
 pub mod models;
 pub mod new;
 pub mod nodes;
+pub mod notifications;
 pub mod open;
 pub mod people;
 pub mod pipelines;

@@ -9,9 +9,9 @@ use crate::commands::serve::{
 };
 use crate::commands::{
     Outcome, access, adoption, alerts, approvals, artifacts, audit, budgets, cluster, cost,
-    decisions, enter, import, invitation, models, new, nodes, open, pipelines, policy, pools,
-    predict, quotas, run, schedule, secrets, settings, sign_on, simulate, start, sync, templates,
-    tenants,
+    decisions, enter, import, invitation, models, new, nodes, notifications, open, pipelines,
+    policy, pools, predict, quotas, run, schedule, secrets, settings, sign_on, simulate, start,
+    sync, templates, tenants,
 };
 use crate::commands::{calendar, friction, help, people};
 use crate::completion;
@@ -79,6 +79,7 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Tenants(verb) => ask(tenants::run(&client()?, printer, verb)),
         Command::Quotas(verb) => ask(quotas::run(&client()?, printer, verb)),
         Command::Budgets(verb) => ask(budgets::run(&client()?, printer, verb)),
+        Command::Notifications(verb) => ask(notifications::run(&client()?, printer, verb)),
         Command::Secrets(verb) => ask(secrets::run(&client()?, printer, verb)),
         Command::Policy(verb) => ask(policy::run(&client()?, printer, verb)),
 

@@ -9,6 +9,7 @@ mod api;
 pub mod backup;
 mod blobs;
 pub mod calendar;
+mod channels;
 mod convert_agent;
 mod cron;
 pub mod driver;
@@ -235,6 +236,7 @@ pub async fn start(
         leader::Access {
             sign_on: Arc::clone(&sign_on),
             token_uses: token_uses.clone(),
+            seal: seal.clone(),
         },
         config.lease,
         shutdown.clone(),

@@ -38,6 +38,7 @@ mod logs;
 mod media;
 mod missing;
 mod mlflow;
+mod notifications;
 mod off_platform;
 mod openapi;
 mod operations;

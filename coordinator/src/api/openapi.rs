@@ -226,6 +226,7 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "version" => "Version of the model.",
         "change" => return ("What to do.", super::deployments::CHANGES.to_vec()),
         "schedule" => "Name of the schedule.",
+        "channel" => "Name of the channel.",
         "action" => return ("What to do.", super::schedules::ACTIONS.to_vec()),
         "node" => "Name of the node.",
         "request" => "Number of the request for help.",

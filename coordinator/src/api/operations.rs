@@ -7,8 +7,9 @@ use super::routing::{Describe, Operation, Routes, routes};
 use super::support::{buddies, calendar, help};
 use super::{
     adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, finance,
-    health, history, invitations, logins, logs, nodes, openapi, passing_on, pipelines, prometheus,
-    runs, schedules, secrets, sessions, settings, sign_on, tokens, tracking, watch,
+    health, history, invitations, logins, logs, nodes, notifications, openapi, passing_on,
+    pipelines, prometheus, runs, schedules, secrets, sessions, settings, sign_on, tokens, tracking,
+    watch,
 };
 use super::{adoption_report, people};
 use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
@@ -90,6 +91,31 @@ pub fn with_token() -> Routes {
         remove_schedule = DELETE "/v1/schedules/{schedule}", Owner => schedules::remove;
         /// List alerts: models in production that drift or have lost accuracy, and schedules that have paused themselves
         list_alerts = GET "/v1/alerts", Anyone(Viewer) => schedules::alerts;
+
+        "Notifications":
+        /// List the caller's channels
+        /// Platform administrators also get those of the platform team.
+        list_channels = GET "/v1/notifications/channels", Anyone(Viewer) => notifications::list;
+        /// Show a channel
+        show_channel = GET "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::show;
+        /// Create or replace a channel
+        set_channel = PUT "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::set;
+        /// Remove a channel, with what it has not delivered
+        remove_channel = DELETE "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::remove;
+        /// Send a test message
+        /// It does not wait in the channel's queue, and is tried once.
+        test_channel = POST "/v1/notifications/channels/{channel}/test", Anyone(Viewer) => notifications::test;
+        /// Show the mail server and the allowed inner networks
+        show_notification_settings = GET "/v1/notifications/settings", Anyone(PlatformAdmin)
+            => notifications::settings;
+        /// Set the mail server
+        set_mail_server = PUT "/v1/notifications/mail-server", Anyone(PlatformAdmin)
+            => notifications::set_mail_server;
+        /// Remove the mail server
+        remove_mail_server = DELETE "/v1/notifications/mail-server", Anyone(PlatformAdmin)
+            => notifications::remove_mail_server;
+        /// Let webhooks reach an inner network, or forbid it again
+        allow_network = POST "/v1/notifications/networks", Anyone(PlatformAdmin) => notifications::allow_network;
 
         "Deployments":
         /// List deployments

@@ -1,5 +1,5 @@
 //! What only a leader does: plan, tell agents, renew and expire leases, evict, export, let time pass,
-//! watch for devices that idle, start scheduled runs, let coordinators in and out.
+//! watch for devices that idle, start scheduled runs, deliver notifications, let coordinators in and out.
 //!
 //! Each is a loop of its own that reads the state, proposes, and holds nothing that another leader
 //! would miss.
@@ -14,6 +14,7 @@ mod idle;
 pub mod leases;
 mod measures;
 pub mod membership;
+mod notifications;
 mod planner;
 mod renewals;
 mod rollouts;
@@ -23,6 +24,7 @@ mod served;
 mod support;
 
 use crate::driver::DriverHandle;
+use crate::seal::Seal;
 use crate::sessions::Hub;
 use crate::sign_on::SignOnClient;
 use crate::token_uses::TokenUses;
@@ -39,12 +41,14 @@ use tokio_util::sync::CancellationToken;
 /// A new leader asks so often whether it may begin.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(5);
 
-/// What the leader needs to look after access tokens.
+/// What the leader needs to look after access tokens, and to reach services outside the platform.
 pub struct Access {
     /// Renews the tokens of people who have signed on.
     pub sign_on: Arc<SignOnClient>,
     /// Last uses that are not in the log yet.
     pub token_uses: TokenUses,
+    /// Opens the addresses of channels.
+    pub seal: Seal,
 }
 
 /// Leads whenever this coordinator is the leader, until `shutdown`. Each term begins anew: nothing that
@@ -160,6 +164,10 @@ fn start(
     loops.spawn(until(
         shutdown.clone(),
         measures::run(driver.clone(), tracking.clone()),
+    ));
+    loops.spawn(until(
+        shutdown.clone(),
+        notifications::run(driver.clone(), access.seal.clone()),
     ));
     loops.spawn(until(shutdown.clone(), schedules::run(driver.clone())));
     loops.spawn(until(

@@ -83,11 +83,7 @@ const DIRECTIONS: &[(&str, &str, &[&str])] = &[
         "coordinator/simulation",
         &["coordinator-core"],
     ),
-    (
-        "coordinator-delivery",
-        "coordinator/delivery",
-        &["platform-transport"],
-    ),
+    ("coordinator-delivery", "coordinator/delivery", &[]),
     (
         "coordinator-finance",
         "coordinator/finance",

@@ -241,6 +241,7 @@ impl Platform {
             ("request", "1".to_owned()),
             ("event", "1".to_owned()),
             ("user", "ada".to_owned()),
+            ("channel", "chat".to_owned()),
             ("pool", "default".to_owned()),
             ("note", "1".to_owned()),
             ("engineer", "eng-01".to_owned()),

@@ -31,6 +31,19 @@ pub fn table(policy: &Value) -> Vec<Line> {
     let of_nlp = json!({"name": "x", "command": ["true"], "tags": {"team": "a"}, "tenant": "nlp"});
     let schedule = json!({"spec": of_nlp, "triggers": triggers, "dry_run": true});
     let (one_schedule, in_nlp) = ("/v1/schedules/{schedule}", "?tenant=nlp");
+    let (channel, of_team) = ("/v1/notifications/channels/{channel}", "?owner=team");
+    let (channels, test) = (
+        "/v1/notifications/channels",
+        "/v1/notifications/channels/{channel}/test",
+    );
+    let mailbox = || json!({"kind": "email", "address": "ada@example.com"});
+    let mail_server = "/v1/notifications/mail-server";
+    let no_server = json!({"host": "", "security": "tls", "from": ""});
+    let (networks, network) = (
+        "/v1/notifications/networks",
+        json!({"network": "10.2.0.0/16", "allowed": true}),
+    );
+    let admins = Anyone(PlatformAdmin);
     vec![
         ("GET", "/healthz", "", none(), Open),
         ("GET", "/metrics", "", none(), Anyone(Viewer)),
@@ -198,6 +211,20 @@ pub fn table(policy: &Value) -> Vec<Line> {
             Owner,
         ),
         ("DELETE", one_schedule, in_nlp, none(), Owner),
+        ("GET", channels, "", none(), Anyone(Viewer)),
+        ("GET", channels, "?all=true", none(), admins),
+        ("PUT", channel, "", mailbox(), Anyone(Viewer)),
+        ("PUT", channel, of_team, mailbox(), admins),
+        ("GET", channel, "", none(), Anyone(Viewer)),
+        ("GET", channel, "?owner=ana@nlp", none(), admins),
+        ("POST", test, "", none(), Anyone(Viewer)),
+        ("POST", test, of_team, none(), admins),
+        ("DELETE", channel, "", none(), Anyone(Viewer)),
+        ("DELETE", channel, of_team, none(), admins),
+        ("GET", "/v1/notifications/settings", "", none(), admins),
+        ("PUT", mail_server, "", no_server, admins),
+        ("DELETE", mail_server, "", none(), admins),
+        ("POST", networks, "", network, admins),
         ("GET", "/v1/nodes", "", none(), Anyone(Viewer)),
         ("GET", "/v1/nodes/{node}", "", none(), Anyone(Viewer)),
         (

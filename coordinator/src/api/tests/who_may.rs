@@ -9,11 +9,12 @@ use coordinator_core::model::Role::{self, Member, PlatformAdmin, TenantAdmin, Vi
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Paths whose things do not exist here, because no agent runs and the coordinator belongs to no cluster. Callers
+/// Paths whose things do not exist here, because there is no agent, no cluster and no mail server. Callers
 /// without the right are refused all the same.
 fn is_missing(path: &str) -> bool {
     let missing = [
         "/nodes/",
+        "/channels/",
         "/cluster",
         "/decisions/",
         "/routes/",

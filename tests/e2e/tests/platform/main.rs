@@ -34,6 +34,7 @@ mod mlflow;
 mod models;
 mod newest_engine;
 mod notebook;
+mod notifications;
 mod ordering;
 mod pages;
 mod pipelines;

@@ -19,6 +19,7 @@ mod idleness;
 mod locality;
 mod models;
 mod nodes;
+mod notifications;
 mod ordering;
 mod pipelines;
 mod placement;

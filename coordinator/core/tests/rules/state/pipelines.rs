@@ -35,7 +35,7 @@ fn nightly(world: &mut World) -> RunId {
     start(world, "default", pipeline_spec("nightly"))
 }
 
-fn step(pipeline: RunId, key: &str) -> SubmitStep {
+pub fn step(pipeline: RunId, key: &str) -> SubmitStep {
     SubmitStep {
         pipeline,
         pipeline_name: "nightly".to_owned(),
@@ -52,7 +52,7 @@ fn step(pipeline: RunId, key: &str) -> SubmitStep {
     }
 }
 
-fn ask(world: &mut World, step: SubmitStep) -> RunId {
+pub fn ask(world: &mut World, step: SubmitStep) -> RunId {
     match world.accept(Command::SubmitStep(step)).last() {
         Some(Event::StepTaken { run, .. }) => *run,
         other => panic!("{other:?}"),

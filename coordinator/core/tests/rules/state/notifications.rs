@@ -1,0 +1,319 @@
+//! Notifications: which channel gets which notice. The leader's tests cover the delivery of queues.
+
+use super::deployments::{deploy, model, request, start_replicas, validate};
+use super::pipelines::{FAILURE, SUCCESS, ask, finish, pipeline_spec, step};
+use crate::fixtures::*;
+use coordinator_core::model::*;
+use coordinator_core::state::Command;
+use coordinator_core::state::commands::*;
+
+fn user(name: &str) -> UserName {
+    UserName::new(name).unwrap()
+}
+
+fn set(owner: &ChannelOwner, name: &str, topics: &[Topic], replace: bool) -> Command {
+    Command::SetChannel(SetChannel {
+        key: ChannelKey {
+            owner: owner.clone(),
+            name: name.to_owned(),
+        },
+        target: ChannelTarget {
+            kind: "slack".to_owned(),
+            shown: "chat.example".to_owned(),
+            sealed: vec![1],
+        },
+        topics: topics.to_vec(),
+        replace,
+    })
+}
+
+/// The tenant `default` lies below `company`, and `other` beside it. The team and each user have a channel with all topics.
+fn world() -> World {
+    let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "")]);
+    world.tenant("company");
+    world.tenant("other");
+    world.accept(Command::SetTenant(SetTenant {
+        tenant: TenantName::default_tenant(),
+        parent: ParentChange::Under(tenant_name("company")),
+        weight: None,
+    }));
+    for (name, tenant, role) in [
+        ("ana", "default", Role::TenantAdmin),
+        ("bob", "default", Role::Member),
+        ("cfo", "company", Role::Member),
+        ("head", "company", Role::TenantAdmin),
+        ("ana", "other", Role::TenantAdmin),
+        ("root", "other", Role::PlatformAdmin),
+    ] {
+        let id = format!("{name}@{tenant}");
+        let hash = blake3::hash(id.as_bytes()).to_hex().to_string();
+        let token = Token {
+            id,
+            user: user(name),
+            tenant: tenant_name(tenant),
+            role,
+            created_us: 0,
+            expires_us: None,
+            revoked: false,
+            created_by: None,
+        };
+        world.accept(Command::CreateToken(CreateToken { hash, token }));
+        let owner = ChannelOwner::User(user(name), tenant_name(tenant));
+        world.accept(set(&owner, "chat", &Topic::ALL, false));
+    }
+    world.accept(set(&ChannelOwner::PlatformTeam, "chat", &Topic::ALL, false));
+    world
+}
+
+/// The owners whose channels hold a notice of this topic.
+fn receivers(world: &World, topic: Topic) -> String {
+    let channels = world.state.notifications().channels.iter();
+    let got = channels.filter(|one| {
+        one.queue
+            .waiting()
+            .iter()
+            .any(|notice| notice.topic == topic)
+    });
+    got.map(|one| one.key.owner.to_string())
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// What the team's channel holds.
+fn notices(world: &World) -> Vec<&Notice> {
+    let team = world.state.notifications().channels.last().unwrap();
+    team.queue.waiting().iter().collect()
+}
+
+fn subjects(world: &World) -> Vec<String> {
+    notices(world)
+        .iter()
+        .map(|one| one.subject.clone())
+        .collect()
+}
+
+#[test]
+fn the_end_of_a_run_goes_to_its_owner_while_they_have_access_and_to_the_team() {
+    let mut world = world();
+    let run = world.submit(gpus(1));
+    finish(&mut world, run, FAILURE);
+    assert_eq!(receivers(&world, Topic::RunEnded), "ana@default team");
+    let notice = notices(&world)[0];
+    assert!(notice.title.starts_with("run-1 failed: "), "{notice:?}");
+    assert!(notice.text.starts_with("exited with 1"), "{notice:?}");
+    let id = "ana@default".to_owned();
+    world.accept(Command::RevokeToken(RevokeToken { id }));
+    let run = world.submit(gpus(1));
+    world.cancel(run);
+    assert_eq!(subjects(&world), ["run-1", "run-2"]);
+    assert_eq!(
+        world.state.notifications().channels[0].queue.undelivered(),
+        1
+    );
+}
+
+#[test]
+fn an_array_and_a_pipeline_give_one_notice_each() {
+    let mut world = world();
+    let array = world.submit_array("0-1", gpus(1));
+    finish(&mut world, RunId(1), SUCCESS);
+    assert!(notices(&world).is_empty());
+    finish(&mut world, RunId(2), FAILURE);
+    assert!(
+        notices(&world)[0]
+            .text
+            .starts_with("1 succeeded, 1 failed, 0 cancelled")
+    );
+    let cancelled = world.submit_array("0-9", gpus(1));
+    world.accept(Command::CancelArray(CancelArray {
+        array: cancelled,
+        reason: None,
+    }));
+    let pipeline = world.submit(pipeline_spec("nightly"));
+    world.plan_and_place();
+    let first = ask(&mut world, step(pipeline, "a"));
+    finish(&mut world, first, SUCCESS);
+    ask(&mut world, step(pipeline, "b"));
+    world.end(pipeline, 0, FAILURE);
+    assert_eq!(
+        subjects(&world),
+        [
+            array.to_string(),
+            cancelled.to_string(),
+            pipeline.to_string()
+        ]
+    );
+}
+
+#[test]
+fn a_budget_tells_those_who_may_read_it_once_of_each_level() {
+    let mut world = world();
+    let budget = Box::new(Budget {
+        name: "all".to_owned(),
+        scope: BudgetScope::Tenant(tenant_name("company")),
+        // Two hours of one A100.
+        amount_micro: 5_000_000,
+        period: BudgetPeriod::Month,
+        warn_at_percent: 50,
+        stop: true,
+        created_us: 0,
+    });
+    world.accept(Command::SetBudget(SetBudget { budget }));
+    world.submit(gpus(1));
+    world.plan_and_place();
+    for _ in 0..3 {
+        world.now_us += HOUR_US;
+        world.accept(Command::Tick);
+    }
+    let titles: Vec<_> = notices(&world).iter().map(|one| &one.title).collect();
+    assert_eq!(
+        titles,
+        [
+            "budget all of tenant company is near its end",
+            "budget all of tenant company is spent, and stops new runs"
+        ]
+    );
+    assert_eq!(
+        receivers(&world, Topic::Budget),
+        "ana@default bob@default cfo@company head@company root@other team"
+    );
+}
+
+#[test]
+fn an_approval_goes_to_those_who_may_give_it() {
+    let mut world = world();
+    world.accept(deploy(DeployRequest {
+        bypass_pipeline: true,
+        ..request(1)
+    }));
+    assert_eq!(
+        receivers(&world, Topic::Approval),
+        "head@company root@other team"
+    );
+    assert_eq!(
+        notices(&world)[0].title,
+        "ana asks for approval of churn v1"
+    );
+}
+
+#[test]
+fn drift_goes_to_those_who_see_the_model_and_its_runs_give_no_notice() {
+    let mut world = world();
+    world.accept(deploy(request(1)));
+    validate(&mut world, 1, 0);
+    start_replicas(&mut world);
+    assert!(notices(&world).is_empty());
+    for columns in [&["age"][..], &["age", "plan"], &[]] {
+        world.accept(Command::NoteDrift(NoteDrift {
+            model: model("churn"),
+            version: 1,
+            columns: columns.iter().map(ToString::to_string).collect(),
+        }));
+    }
+    world.accept(Command::NoteAccuracy(NoteAccuracy {
+        model: model("churn"),
+        version: 1,
+        fallen: Some(FallenAccuracy {
+            live: 0.5,
+            expected: 0.9,
+        }),
+    }));
+    assert_eq!(subjects(&world), ["churn", "churn"]);
+    assert_eq!(
+        receivers(&world, Topic::Drift),
+        "ana@default bob@default head@company root@other team"
+    );
+}
+
+#[test]
+fn a_fault_and_the_loss_of_a_node_are_told_once_and_only_to_subscribers() {
+    let mut world = world();
+    let bob = ChannelOwner::User(user("bob"), TenantName::default_tenant());
+    world.accept(set(&bob, "chat", &[Topic::Drift], true));
+    let node = node_name("node-1");
+    for since_us in [1, 2] {
+        let faults = vec![Fault {
+            device: Some(device("node-1", 0)),
+            name: "xid-79".to_owned(),
+            words: "it broke".to_owned(),
+            since_us,
+            needs_reset: true,
+        }];
+        let node = node.clone();
+        world.accept(Command::NoteFaults(NoteFaults { node, faults }));
+    }
+    let lose = Command::LoseNode(LoseNode {
+        node,
+        silent_since_us: None,
+    });
+    world.accept(lose.clone());
+    world.accept(lose);
+    let titles: Vec<_> = notices(&world).iter().map(|one| &one.title).collect();
+    assert_eq!(titles, ["node node-1 has a fault", "node node-1 is lost"]);
+    assert!(!receivers(&world, Topic::Node).contains("bob"));
+}
+
+#[test]
+fn a_notice_reaches_its_audience_once_for_each_key_and_no_namesake() {
+    let notify = |key: &str, to: &Audience| {
+        Command::Notify(Notify {
+            key: key.to_owned(),
+            topic: Topic::Help,
+            to: to.clone(),
+            title: "private".to_owned(),
+            text: "€".repeat(20_000),
+        })
+    };
+    for (to, expected) in [
+        (Audience::PlatformTeam, "root@other team"),
+        (Audience::User(user("bob")), "bob@default"),
+        (Audience::User(user("ana")), ""),
+        (
+            Audience::UserIn(user("ana"), tenant_name("other")),
+            "ana@other",
+        ),
+    ] {
+        let mut world = world();
+        world.accept(notify("k", &to));
+        assert_eq!(receivers(&world, Topic::Help), expected);
+    }
+    let (mut world, again) = (world(), notify("k", &Audience::PlatformTeam));
+    world.accept(again.clone());
+    assert!(notices(&world)[0].text.ends_with("€…"));
+    world.now_us += 8 * DAY_US;
+    assert_eq!(world.accept(again.clone()), []);
+    world.now_us += 1;
+    world.accept(again);
+    assert_eq!(subjects(&world), ["k", "k"]);
+    assert!(
+        world
+            .audit()
+            .iter()
+            .all(|entry| !entry.detail.contains("private"))
+    );
+}
+
+#[test]
+fn a_channel_is_replaced_only_on_request_and_keeps_its_queue() {
+    let (mut world, team) = (world(), ChannelOwner::PlatformTeam);
+    let run = world.submit(gpus(1));
+    world.cancel(run);
+    assert!(
+        world
+            .refuse(set(&team, "chat", &[], false))
+            .message
+            .contains("already")
+    );
+    world.accept(set(&team, "chat", &[Topic::Node], true));
+    assert_eq!(subjects(&world), ["run-1"]);
+    world.refuse(set(&team, "Two words", &[], false));
+    for number in 1..10 {
+        world.accept(set(&team, &format!("chat-{number}"), &[], false));
+    }
+    assert!(
+        world
+            .refuse(set(&team, "more", &[], false))
+            .message
+            .contains("10 channels")
+    );
+}

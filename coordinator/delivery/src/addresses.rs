@@ -1,0 +1,172 @@
+//! Which addresses a webhook may reach.
+//!
+//! Any user can name a URL, and the coordinator then connects from inside the company's network. Without this rule users
+//! could send requests to services that trust that network (server-side request forgery).
+
+use crate::error::DeliveryError;
+use ipnet::IpNet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::LazyLock;
+
+/// The ranges of IANA's special-purpose registries that are not globally reachable, and multicast.
+static INNER: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
+    let ranges = [
+        "0.0.0.0/8",
+        "10.0.0.0/8",
+        "100.64.0.0/10",
+        "127.0.0.0/8",
+        // Azure's host agent, which has a public address.
+        "168.63.129.16/32",
+        "169.254.0.0/16",
+        "172.16.0.0/12",
+        "192.0.0.0/24",
+        "192.0.2.0/24",
+        "192.88.99.0/24",
+        "192.168.0.0/16",
+        "198.18.0.0/15",
+        "198.51.100.0/24",
+        "203.0.113.0/24",
+        "224.0.0.0/3",
+        // Everything outside global unicast, 2000::/3.
+        "::/3",
+        "4000::/2",
+        "8000::/1",
+        // With Teredo and 6to4, which tunnel to IPv4 addresses.
+        "2001::/23",
+        "2001:db8::/32",
+        "2002::/16",
+        "3fff::/20",
+    ];
+    let parse = |range: &str| range.parse().expect("the ranges above are valid");
+    ranges.map(parse).into()
+});
+
+/// The IPv4 address that an IPv4-mapped or NAT64 address leads to; any other address as it is.
+fn effective(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(v6) if v6.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+            let [.., a, b, c, d] = v6.octets();
+            Ipv4Addr::new(a, b, c, d).into()
+        }
+        other => other.to_canonical(),
+    }
+}
+
+/// Reads an address or a network, and returns it in CIDR notation.
+///
+/// # Errors
+///
+/// It is neither, or it has host bits: `10.1.2.3/8` may be meant to allow far less than it would.
+pub fn parse_network(text: &str) -> Result<String, DeliveryError> {
+    let single = text.parse().map(|address| IpNet::from(effective(address)));
+    let network = single.or_else(|_| text.parse::<IpNet>()).map_err(|_| {
+        DeliveryError::new(format!("{text:?} is no IP address and no network"))
+            .hint("write it as 10.2.0.7, 10.2.0.0/16 or fd00::/8; host names cannot be allowed")
+    })?;
+    if network != network.trunc() {
+        let (address, whole) = (network.addr(), network.trunc());
+        return Err(
+            DeliveryError::new(format!("{text} has host bits set")).hint(format!(
+                "write {address} for that address, or {whole} for the whole network"
+            )),
+        );
+    }
+    Ok(network.to_string())
+}
+
+/// The inner networks that an administrator has allowed.
+#[derive(Debug, Default)]
+pub struct AllowedNetworks(Vec<IpNet>);
+
+impl AllowedNetworks {
+    /// From results of [`parse_network`]. Any other text allows nothing.
+    pub fn new<'a>(networks: impl IntoIterator<Item = &'a str>) -> Self {
+        let parsed = networks.into_iter().filter_map(|text| text.parse().ok());
+        Self(parsed.collect())
+    }
+
+    /// Whether a request may go to this address. A webhook's URL is a secret, so public addresses need TLS.
+    pub(crate) fn check(&self, address: IpAddr, is_tls: bool) -> Result<(), DeliveryError> {
+        let address = effective(address);
+        let contains = |networks: &[IpNet]| networks.iter().any(|one| one.contains(&address));
+        if contains(&self.0) {
+            Ok(())
+        } else if contains(&INNER) {
+            let message = format!("{address} is an address of the inner network");
+            Err(DeliveryError::new(message).hint(format!(
+                "an administrator can allow it with: platform notifications allow {address}"
+            )))
+        } else if is_tls {
+            Ok(())
+        } else {
+            let message =
+                format!("http:// would send in clear text to the public address {address}");
+            Err(DeliveryError::new(message).hint("use https://"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn may_reach(allowed: &[&str], address: &str) -> bool {
+        let allowed = AllowedNetworks::new(allowed.iter().copied());
+        allowed.check(address.parse().unwrap(), true).is_ok()
+    }
+
+    #[test]
+    fn inner_addresses_are_refused_in_every_form() {
+        let inner = "0.0.0.0 127.0.0.1 127.255.255.254 10.1.2.3 172.16.0.1 172.31.255.255 192.168.1.1 \
+            169.254.1.1 100.64.0.1 100.127.255.255 198.19.0.1 224.0.0.1 255.255.255.255 :: ::1 fe80::1 fc00::1 \
+            fd12::1 fec0::1 ff02::1 ::ffff:127.0.0.1 ::ffff:10.0.0.1 ::10.0.0.1 ::ffff:0:a00:1 64:ff9b::a00:1 \
+            64:ff9b:1::1 2002:a00:1:: 2001::1";
+        for address in inner.split_whitespace() {
+            assert!(!may_reach(&[], address), "{address}");
+        }
+        let public = "9.255.255.255 11.0.0.0 172.15.255.255 172.32.0.0 100.63.255.255 100.128.0.0 223.255.255.255 \
+            ::ffff:11.0.0.1 64:ff9b::b00:1 2001:200::1 2a00::1";
+        for address in public.split_whitespace() {
+            assert!(may_reach(&[], address), "{address}");
+        }
+    }
+
+    #[test]
+    fn an_allowed_network_opens_only_its_own_addresses() {
+        let allowed = ["10.2.0.0/16", "fd00::/8"];
+        for address in ["10.2.0.7", "::ffff:10.2.0.7", "fd00::1"] {
+            assert!(may_reach(&allowed, address), "{address}");
+        }
+        for address in ["10.3.0.7", "127.0.0.1", "fc00::1"] {
+            assert!(!may_reach(&allowed, address), "{address}");
+        }
+        assert!(!may_reach(&["::/0"], "::ffff:10.2.0.7"));
+    }
+
+    #[test]
+    fn clear_text_goes_only_to_allowed_networks() {
+        let allowed = AllowedNetworks::new(["10.2.0.0/16"]);
+        let check = |address: &str| allowed.check(address.parse().unwrap(), false);
+        assert_eq!(check("10.2.0.7"), Ok(()));
+        assert!(
+            check("11.0.0.1")
+                .unwrap_err()
+                .message
+                .contains("clear text")
+        );
+    }
+
+    #[test]
+    fn a_network_has_one_spelling() {
+        for (text, network) in [
+            ("10.2.0.7", "10.2.0.7/32"),
+            ("::ffff:10.2.0.7", "10.2.0.7/32"),
+            ("FD00:0::/8", "fd00::/8"),
+        ] {
+            assert_eq!(parse_network(text).as_deref(), Ok(network));
+        }
+        for text in ["", "chat.example", "10.1.2.3/8", "10.0.0.0/33"] {
+            assert!(parse_network(text).is_err(), "{text}");
+        }
+    }
+}

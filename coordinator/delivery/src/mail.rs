@@ -1,0 +1,177 @@
+//! Sends a message by SMTP.
+//!
+//! Only an administrator can name the mail server, so the rule for inner addresses does not apply to it. Allowing its
+//! address instead would open all of its ports to users' webhooks.
+
+use crate::error::DeliveryError;
+use crate::message::Message;
+use lettre::message::Mailbox;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Tls, TlsParameters};
+use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
+use std::net::IpAddr;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The limit of RFC 5321 for an address. Host names are shorter.
+const LONGEST_SETTING_BYTES: usize = 254;
+
+/// An SMTP server. It holds a password, so it has no `Debug`.
+pub struct MailServer {
+    /// Host name or address.
+    pub host: String,
+    /// Port.
+    pub port: u16,
+    /// `starttls`, `tls` or `none`.
+    pub security: String,
+    /// Sender: `ml@example.com` or `ML platform <ml@example.com>`.
+    pub from: String,
+    /// User and password.
+    pub login: Option<(String, String)>,
+}
+
+pub(crate) fn parse_address(text: &str) -> Result<Address, DeliveryError> {
+    text.parse().map_err(|_| {
+        DeliveryError::new(format!("{text:?} is no e-mail address"))
+            .hint("give one address, such as ana@example.com")
+    })
+}
+
+impl MailServer {
+    /// Checks the settings, without connecting.
+    ///
+    /// # Errors
+    ///
+    /// One of them is malformed, or the password would be sent in clear text.
+    pub fn check(&self) -> Result<(), DeliveryError> {
+        let (user, password) = self.login.clone().unwrap_or_default();
+        let lengths = [self.host.len(), self.from.len(), user.len()];
+        if lengths.iter().any(|bytes| *bytes > LONGEST_SETTING_BYTES) || password.len() > 4096 {
+            return Err(DeliveryError::new("a setting of the mail server is too long").hint(format!(
+                "host, sender and user may have {LONGEST_SETTING_BYTES} bytes, the password 4096"
+            )));
+        }
+        let is_host = self.host.parse::<IpAddr>().is_ok()
+            || matches!(url::Host::parse(&self.host), Ok(url::Host::Domain(_)));
+        if !is_host {
+            let message = format!("{:?} is no host name and no address", self.host);
+            return Err(DeliveryError::new(message)
+                .hint("write it as smtp.example.com, and give the port with --port"));
+        }
+        self.sender()?;
+        match (self.security.as_str(), &self.login) {
+            ("none", Some(_)) => Err(DeliveryError::new(
+                "the password would be sent in clear text",
+            )
+            .hint("use --security starttls or --security tls")),
+            ("starttls" | "tls" | "none", _) => Ok(()),
+            (other, _) => Err(
+                DeliveryError::new(format!("security {other:?} is not known"))
+                    .hint("use starttls, tls or none"),
+            ),
+        }
+    }
+
+    fn sender(&self) -> Result<Mailbox, DeliveryError> {
+        self.from.parse().map_err(|_| {
+            DeliveryError::new(format!("the sender {:?} is no e-mail address", self.from))
+                .hint("write it as ml@example.com or \"ML platform <ml@example.com>\"")
+        })
+    }
+
+    fn email(&self, to: &str, message: &Message) -> Result<lettre::Message, DeliveryError> {
+        let from = self.sender()?;
+        // RFC 3834: no out-of-office replies.
+        let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
+        lettre::Message::builder()
+            .message_id(Some(format!("<{}@{}>", message.key, from.email.domain())))
+            .date(UNIX_EPOCH + Duration::from_micros(message.at_us))
+            .from(from)
+            .to(parse_address(to)?.into())
+            .subject(format!("[platform] {}", message.headline()))
+            .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
+            .header(ContentType::TEXT_PLAIN)
+            .body(message.plain_text())
+            .map_err(|error| DeliveryError::new(format!("cannot write the e-mail: {error}")))
+    }
+
+    pub(crate) async fn send(&self, to: &str, message: &Message) -> Result<(), DeliveryError> {
+        let failed = |error: lettre::transport::smtp::Error| {
+            DeliveryError::new(format!("mail server {}:{}: {error}", self.host, self.port))
+        };
+        let parameters = || TlsParameters::new(self.host.clone()).map_err(failed);
+        let tls = match self.security.as_str() {
+            "none" => Tls::None,
+            "tls" => Tls::Wrapper(parameters()?),
+            _ => Tls::Required(parameters()?),
+        };
+        let mut server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host)
+            .port(self.port)
+            .tls(tls);
+        if let Some((user, password)) = self.login.clone() {
+            server = server.credentials(Credentials::new(user, password));
+        }
+        let server: AsyncSmtpTransport<Tokio1Executor> = server.build();
+        let sent = server.send(self.email(to, message)?).await;
+        sent.map(drop).map_err(failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::Notice;
+
+    fn server() -> MailServer {
+        MailServer {
+            host: "smtp.example.com".to_owned(),
+            port: 587,
+            security: "starttls".to_owned(),
+            from: "ML platform <ml@example.com>".to_owned(),
+            login: Some(("ml".to_owned(), "password".to_owned())),
+        }
+    }
+
+    #[test]
+    fn a_repeated_email_has_the_same_bytes_and_a_title_adds_no_header() {
+        let message = Message {
+            key: "msg_1".to_owned(),
+            at_us: 0,
+            dropped: 0,
+            notices: vec![Notice {
+                at_us: 0,
+                topic: "run-ended",
+                subject: "run-1".to_owned(),
+                title: "größe\r\nBcc: eve@example.com".to_owned(),
+                text: String::new(),
+            }],
+        };
+        let email = || {
+            server()
+                .email("ana@example.com", &message)
+                .unwrap()
+                .formatted()
+        };
+        assert_eq!(email(), email());
+        let text = String::from_utf8(email()).unwrap();
+        let (head, _) = text.split_once("\r\n\r\n").unwrap();
+        assert!(head.contains("Message-ID: <msg_1@example.com>"), "{head}");
+        assert!(head.contains("Date: Thu, 01 Jan 1970"), "{head}");
+        assert!(!head.contains("\nBcc"), "{head}");
+    }
+
+    #[test]
+    fn wrong_settings_are_refused_with_their_cause() {
+        let refusal = |change: fn(&mut MailServer)| {
+            let mut server = server();
+            change(&mut server);
+            server.check().unwrap_err().message
+        };
+        assert_eq!(server().check(), Ok(()));
+        assert!(refusal(|one| one.security = "none".into()).contains("clear text"));
+        assert!(refusal(|one| one.security = "ssl".into()).contains("not known"));
+        assert!(refusal(|one| one.host = "smtp.example.com:587".into()).contains("no host"));
+        assert!(refusal(|one| one.from = "platform".into()).contains("no e-mail address"));
+        assert!(parse_address("ana@example.com, bob@example.com").is_err());
+    }
+}

@@ -1,0 +1,157 @@
+//! A message as plain text, as Slack's JSON and as a webhook's JSON. Each depends on the message alone, so a repeat has
+//! the same bytes.
+
+use serde_json::{Value, json};
+
+/// Invisible, and ends the markup that a chat would otherwise see.
+const ZERO_WIDTH_SPACE: char = '\u{200b}';
+
+/// The notices that are delivered together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Message {
+    /// Letters, digits and `_`. The same in every try.
+    pub key: String,
+    /// When it was composed.
+    pub at_us: u64,
+    /// Notices before these that were dropped because the queue was full.
+    pub dropped: u64,
+    /// Oldest first.
+    pub notices: Vec<Notice>,
+}
+
+/// One piece of news.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notice {
+    /// When it happened.
+    pub at_us: u64,
+    /// Its topic: `run-ended`.
+    pub topic: &'static str,
+    /// What it concerns: `run-17`.
+    pub subject: String,
+    /// One line.
+    pub title: String,
+    /// Details, as plain text.
+    pub text: String,
+}
+
+impl Message {
+    pub(crate) fn headline(&self) -> String {
+        match self.notices.as_slice() {
+            [one] => one.title.clone(),
+            several => format!("{} notifications", several.len()),
+        }
+    }
+
+    pub(crate) fn plain_text(&self) -> String {
+        let mut parts = Vec::new();
+        if self.notices.len() > 1 {
+            parts.push(self.headline());
+        }
+        if self.dropped > 0 {
+            parts.push(format!(
+                "Earlier notifications that were dropped because the queue was full: {}",
+                self.dropped
+            ));
+        }
+        let notices = self.notices.iter();
+        parts.extend(notices.map(|notice| format!("{}\n{}", notice.title, notice.text)));
+        parts.join("\n\n")
+    }
+
+    pub(crate) fn slack_json(&self) -> String {
+        let text = chat_text(&self.plain_text());
+        json!({"text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false})
+            .to_string()
+    }
+
+    pub(crate) fn webhook_json(&self) -> String {
+        let notice = |notice: &Notice| {
+            json!({
+                "topic": notice.topic, "subject": notice.subject, "title": notice.title, "text": notice.text,
+                "timestamp": timestamp(notice.at_us),
+            })
+        };
+        let notices: Vec<Value> = self.notices.iter().map(notice).collect();
+        let data = json!({"key": self.key, "dropped": self.dropped, "notifications": notices});
+        json!({"type": "platform.notifications", "timestamp": timestamp(self.at_us), "data": data})
+            .to_string()
+    }
+}
+
+fn timestamp(at_us: u64) -> String {
+    let time = jiff::Timestamp::from_microsecond(at_us.cast_signed());
+    time.unwrap_or_default().to_string()
+}
+
+/// Keeps users' text from mentioning people or hiding a link. Slack needs the three entities. Other chats ignore
+/// `mrkdwn`, and would act on `@channel` and `[words](url)`.
+fn chat_text(text: &str) -> String {
+    let mut escaped = String::new();
+    let mut previous = ' ';
+    for character in text.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '@' => escaped.extend(['@', ZERO_WIDTH_SPACE]),
+            '(' | ':' if previous == ']' => escaped.extend([ZERO_WIDTH_SPACE, character]),
+            other => escaped.push(other),
+        }
+        previous = character;
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(titles: &[&str], dropped: u64) -> Message {
+        let notice = |title: &&str| Notice {
+            at_us: 1_500_000,
+            topic: "run-ended",
+            subject: "run-1".to_owned(),
+            title: (*title).to_owned(),
+            text: "details".to_owned(),
+        };
+        Message {
+            key: "msg_1".to_owned(),
+            at_us: 2_000_000,
+            dropped,
+            notices: titles.iter().map(notice).collect(),
+        }
+    }
+
+    #[test]
+    fn a_burst_lists_its_notices_and_says_how_many_were_dropped() {
+        assert_eq!(message(&["a"], 0).plain_text(), "a\ndetails");
+        assert_eq!(
+            message(&["a", "b"], 3).plain_text(),
+            "2 notifications\n\nEarlier notifications that were dropped because the queue was full: 3\n\n\
+             a\ndetails\n\nb\ndetails"
+        );
+    }
+
+    #[test]
+    fn a_name_cannot_mention_anybody_or_hide_a_link_in_a_chat() {
+        let body = message(&["<!channel> & @here [a](b) \"c\""], 0).slack_json();
+        let body: Value = serde_json::from_str(&body).unwrap();
+        let expected = "&lt;!channel&gt; &amp; @\u{200b}here [a]\u{200b}(b) \"c\"\ndetails";
+        assert_eq!(
+            (&body["text"], &body["mrkdwn"]),
+            (&json!(expected), &json!(false))
+        );
+    }
+
+    #[test]
+    fn a_webhook_gets_each_notice_with_its_time() {
+        let body: Value = serde_json::from_str(&message(&["<a>"], 0).webhook_json()).unwrap();
+        let notice = json!({
+            "topic": "run-ended", "subject": "run-1", "title": "<a>", "text": "details",
+            "timestamp": "1970-01-01T00:00:01.5Z",
+        });
+        let data = json!({"key": "msg_1", "dropped": 0, "notifications": [notice]});
+        let expected = json!({"type": "platform.notifications", "timestamp": "1970-01-01T00:00:02Z", "data": data});
+        assert_eq!(body, expected);
+    }
+}

@@ -1,0 +1,57 @@
+//! Signs webhooks by the symmetric scheme `v1` of the Standard Webhooks specification, so that receivers can verify
+//! them with its libraries.
+
+use crate::error::DeliveryError;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::hmac;
+
+/// The key of one webhook.
+pub struct SigningKey(hmac::Key);
+
+impl SigningKey {
+    /// Reads 24 to 64 bytes in base64, with or without the prefix `whsec_`.
+    pub fn parse(secret: &str) -> Result<Self, DeliveryError> {
+        // Programs that write base64 break long lines.
+        let secret: String = secret.split_whitespace().collect();
+        let bytes = STANDARD.decode(secret.strip_prefix("whsec_").unwrap_or(&secret));
+        match bytes {
+            Ok(bytes) if (24..=64).contains(&bytes.len()) => {
+                Ok(Self(hmac::Key::new(hmac::HMAC_SHA256, &bytes)))
+            }
+            _ => Err(
+                DeliveryError::new("the signing secret is not 24 to 64 bytes in base64")
+                    .hint("make one with: openssl rand -base64 32"),
+            ),
+        }
+    }
+
+    /// The value of the header `webhook-signature`.
+    pub fn sign(&self, id: &str, timestamp_s: u64, body: &str) -> String {
+        let tag = hmac::sign(&self.0, format!("{id}.{timestamp_s}.{body}").as_bytes());
+        format!("v1,{}", STANDARD.encode(tag))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_signature_equals_that_of_the_reference_libraries() {
+        let key = SigningKey::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\r\n").unwrap();
+        let (id, body) = ("msg_p5jXN8AQM9LWM0D4loKWxJek", r#"{"test": 2432232314}"#);
+        assert_eq!(
+            key.sign(id, 1_614_265_330, body),
+            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+        );
+    }
+
+    #[test]
+    fn a_short_or_malformed_secret_is_refused_without_being_shown() {
+        for secret in ["c2hvcnQ=", "correct-horse-battery-staple-and-more"] {
+            let error = SigningKey::parse(secret).err().unwrap();
+            assert!(!format!("{error:?}").contains(secret));
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! Posts JSON to a URL that a user has chosen.
+//!
+//! Each request resolves its host once, checks the addresses and connects to one that has passed. So a name cannot
+//! resolve to a public address for the check and to an inner one for the connection.
+
+use crate::addresses::AllowedNetworks;
+use crate::error::DeliveryError;
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
+use http::response::Parts;
+use http::{Request, StatusCode};
+use http_body_util::Full;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, RootCertStore};
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio_rustls::TlsConnector;
+use url::{Position, Url};
+
+const MOST_REDIRECTS: usize = 3;
+const LONGEST_URL_BYTES: usize = 2_000;
+/// For each address, so that a silent one leaves time for the next.
+const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+
+/// Trusts the machine's certificate authorities, or those of `SSL_CERT_FILE`.
+static TLS: LazyLock<TlsConnector> = LazyLock::new(|| {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    #[allow(deprecated, reason = "the alternative, aws-lc, needs cmake to build")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions of TLS")
+        .with_root_certificates(roots);
+    Arc::new(config.with_no_client_auth()).into()
+});
+
+/// Reads a URL, which may be relative to the one that has redirected to it.
+fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {
+    let invalid = |why: &dyn Display| {
+        DeliveryError::new(format!("the URL is not valid: {why}"))
+            .hint("write it as https://HOST/PATH")
+    };
+    let url = Url::options().base_url(base).parse(text);
+    let url = url.map_err(|error| invalid(&error))?;
+    if !matches!(url.scheme(), "https" | "http") {
+        Err(invalid(&"it begins with neither https:// nor http://"))
+    } else if !url.username().is_empty() || url.password().is_some() {
+        Err(invalid(&"it contains a user or password"))
+    } else if url.as_str().len() > LONGEST_URL_BYTES {
+        Err(invalid(&format!(
+            "it has more than {LONGEST_URL_BYTES} bytes"
+        )))
+    } else {
+        Ok(url)
+    }
+}
+
+/// Host and port.
+fn authority(url: &Url) -> &str {
+    &url[Position::BeforeHost..Position::AfterPort]
+}
+
+/// Without the brackets of an IPv6 address.
+fn host(url: &Url) -> &str {
+    url.host_str().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+fn failed(url: &Url, what: &str, error: &dyn Display) -> DeliveryError {
+    DeliveryError::new(format!("{what} {}: {error}", authority(url)))
+}
+
+/// The addresses of a URL that may be reached: at least one.
+async fn resolve(url: &Url, allowed: &AllowedNetworks) -> Result<Vec<SocketAddr>, DeliveryError> {
+    let port = url.port_or_known_default().unwrap_or_default();
+    let found = lookup_host((host(url), port)).await;
+    let found = found.map_err(|error| failed(url, "cannot resolve", &error))?;
+    let mut refusal = failed(url, "cannot resolve", &"it has no address");
+    let mut passed = Vec::new();
+    for address in found {
+        match allowed.check(address.ip(), url.scheme() == "https") {
+            Ok(()) => passed.push(address),
+            Err(error) => {
+                refusal = failed(url, "may not connect to", &error);
+                refusal.hint = error.hint;
+            }
+        }
+    }
+    if passed.is_empty() {
+        Err(refusal)
+    } else {
+        Ok(passed)
+    }
+}
+
+/// Checks a URL and its addresses, and returns its host and port.
+pub async fn check(url: &str, allowed: &AllowedNetworks) -> Result<String, DeliveryError> {
+    let url = parse(url, None)?;
+    resolve(&url, allowed).await?;
+    Ok(authority(&url).to_owned())
+}
+
+async fn connect(url: &Url, allowed: &AllowedNetworks) -> Result<TcpStream, DeliveryError> {
+    let mut last_error = std::io::ErrorKind::TimedOut;
+    for address in resolve(url, allowed).await? {
+        match tokio::time::timeout(CONNECT_WITHIN, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => last_error = error.kind(),
+            Err(_) => {}
+        }
+    }
+    Err(failed(url, "cannot connect to", &last_error))
+}
+
+/// Sends a request and returns the head of the response. Its body is never read.
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Full<Bytes>>,
+) -> Result<Parts, hyper::Error> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let mut response = std::pin::pin!(sender.send_request(request));
+    let response = tokio::select! {
+        response = &mut response => response,
+        // The response, or the error that has ended the connection, is ready now.
+        _ = connection => response.await,
+    };
+    Ok(response?.into_parts().0)
+}
+
+async fn post_once(
+    url: &Url,
+    allowed: &AllowedNetworks,
+    headers: &[(&str, String)],
+    body: Bytes,
+) -> Result<Parts, DeliveryError> {
+    let mut request = Request::post(&url[Position::BeforePath..Position::AfterQuery])
+        .header(HOST, authority(url))
+        .header(CONTENT_TYPE, "application/json")
+        .header(USER_AGENT, concat!("platform/", env!("CARGO_PKG_VERSION")));
+    for (name, value) in headers {
+        request = request.header(*name, value);
+    }
+    let request = request.body(Full::new(body));
+    let request = request.map_err(|error| failed(url, "cannot write the request to", &error))?;
+    let stream = connect(url, allowed).await?;
+    let response = if url.scheme() == "https" {
+        let no_tls = |error: &dyn Display| failed(url, "no TLS connection to", error);
+        let name = ServerName::try_from(host(url).to_owned()).map_err(|error| no_tls(&error))?;
+        let stream = TLS.connect(name, stream).await;
+        exchange(stream.map_err(|error| no_tls(&error))?, request).await
+    } else {
+        exchange(stream, request).await
+    };
+    response.map_err(|error| failed(url, "no response from", &error))
+}
+
+/// Posts a body until a server answers with 2xx.
+///
+/// Only the redirects 307 and 308 are followed. The others ask for a GET, and often lead to a login page whose 200
+/// would count as a delivery.
+pub async fn post(
+    url: &str,
+    allowed: &AllowedNetworks,
+    headers: &[(&str, String)],
+    body: Bytes,
+) -> Result<(), DeliveryError> {
+    let mut url = parse(url, None)?;
+    for _ in 0..=MOST_REDIRECTS {
+        let response = post_once(&url, allowed, headers, body.clone()).await?;
+        let location = response.headers.get(LOCATION);
+        match (response.status, location.and_then(|one| one.to_str().ok())) {
+            (status, _) if status.is_success() => return Ok(()),
+            (StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT, Some(location)) => {
+                url = parse(location, Some(&url))?;
+            }
+            (status, _) => {
+                let message = format!("{} answered {status}", authority(&url));
+                return Err(DeliveryError::new(message));
+            }
+        }
+    }
+    let message = format!("the URL redirects more than {MOST_REDIRECTS} times");
+    Err(DeliveryError::new(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Mutex;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    const BODY: &str = "{\"text\":\"news\"}";
+
+    /// A server on a loopback address. It answers each request with the next status line and headers, then with the last.
+    struct Server {
+        address: SocketAddr,
+        requests: Arc<Mutex<Vec<String>>>,
+    }
+
+    impl Server {
+        async fn start(host: &str, answers: &[&str]) -> Self {
+            let listener = TcpListener::bind((host, 0)).await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let requests = Arc::<Mutex<Vec<String>>>::default();
+            let answers: Vec<String> = answers.iter().map(ToString::to_string).collect();
+            let seen = Arc::clone(&requests);
+            tokio::spawn(async move {
+                for answer in answers.iter().chain(answers.last().into_iter().cycle()) {
+                    let (mut stream, _) = listener.accept().await.unwrap();
+                    let mut request = Vec::new();
+                    while !request.ends_with(BODY.as_bytes()) {
+                        request.push(stream.read_u8().await.unwrap());
+                    }
+                    seen.lock()
+                        .unwrap()
+                        .push(String::from_utf8(request).unwrap());
+                    let answer = format!("HTTP/1.1 {answer}\r\ncontent-length: 7\r\n\r\nprivate");
+                    stream.write_all(answer.as_bytes()).await.unwrap();
+                }
+            });
+            Self { address, requests }
+        }
+
+        fn url(&self) -> String {
+            format!("http://{}/hook/s3cret?a=1", self.address)
+        }
+
+        fn requests(&self) -> Vec<String> {
+            self.requests.lock().unwrap().clone()
+        }
+    }
+
+    async fn send(url: &str, allowed: &[&str]) -> Result<(), String> {
+        let allowed = AllowedNetworks::new(allowed.iter().copied());
+        let sent = post(
+            url,
+            &allowed,
+            &[("webhook-id", "msg_1".to_owned())],
+            BODY.into(),
+        )
+        .await;
+        sent.map_err(|error| error.message)
+    }
+
+    #[tokio::test]
+    async fn a_server_on_loopback_is_reached_under_any_name_only_if_it_is_allowed() {
+        let server = Server::start("127.0.0.1", &["200 OK"]).await;
+        let port = server.address.port();
+        for host in [
+            "127.0.0.1",
+            "localhost",
+            "2130706433",
+            "0x7f.1",
+            "[::ffff:127.0.0.1]",
+        ] {
+            let refusal = send(&format!("http://{host}:{port}/"), &[])
+                .await
+                .unwrap_err();
+            assert!(refusal.contains("inner network"), "{host}: {refusal}");
+        }
+        assert_eq!(server.requests().len(), 0);
+        let by_name = format!("http://localhost:{port}/a?b=1#c");
+        assert_eq!(send(&by_name, &["127.0.0.1/32"]).await, Ok(()));
+        let request = &server.requests()[0];
+        assert!(request.starts_with("POST /a?b=1 HTTP/1.1\r\n"), "{request}");
+        assert!(
+            request.contains(&format!("host: localhost:{port}\r\n")),
+            "{request}"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_redirect_is_checked_like_the_first_url() {
+        let target = Server::start("127.0.0.2", &["200 OK"]).await;
+        let redirect = format!("307 Temporary Redirect\r\nlocation: {}", target.url());
+        let first = Server::start("127.0.0.1", &[&redirect]).await;
+        let refusal = send(&first.url(), &["127.0.0.1/32"]).await.unwrap_err();
+        assert!(
+            refusal.ends_with("127.0.0.2 is an address of the inner network"),
+            "{refusal}"
+        );
+        assert_eq!(target.requests().len(), 0);
+        assert_eq!(send(&first.url(), &["127.0.0.0/30"]).await, Ok(()));
+        assert!(target.requests()[0].contains("webhook-id: msg_1\r\n"));
+    }
+
+    #[tokio::test]
+    async fn only_a_success_counts_and_an_error_shows_neither_path_nor_body() {
+        let answers = [
+            "500 Internal Server Error",
+            "302 Found\r\nlocation: /login",
+            "308 Permanent Redirect\r\nlocation: /again",
+        ];
+        let server = Server::start("127.0.0.1", &answers).await;
+        for expected in [
+            format!("{} answered 500 Internal Server Error", server.address),
+            format!("{} answered 302 Found", server.address),
+            "the URL redirects more than 3 times".to_owned(),
+        ] {
+            assert_eq!(send(&server.url(), &["127.0.0.1/32"]).await, Err(expected));
+        }
+        assert_eq!(server.requests().len(), 6);
+    }
+
+    #[test]
+    fn a_malformed_url_is_refused_without_being_shown() {
+        let long = format!("https://chat.example/{}", "s3cret".repeat(400));
+        for url in [
+            "chat.example/s3cret",
+            "ftp://chat.example/s3cret",
+            "https://a:s3cret@chat.example/",
+            &long,
+        ] {
+            let error = parse(url, None).unwrap_err();
+            assert!(!format!("{error:?}").contains("s3cret"), "{error:?}");
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The leader's pacing and the replicated queues together, in simulated time.
+
+use super::*;
+use coordinator_core::model::{
+    Audience, ChannelKey, ChannelMessage, ChannelOwner, ChannelTarget, Topic,
+};
+use coordinator_core::state::commands::{AllowNetwork, Notify, SetChannel};
+use coordinator_core::state::{Entry, Event};
+use std::ops::Range;
+
+/// What an endpoint does with a request.
+#[derive(Clone, Copy, PartialEq)]
+enum Endpoint {
+    Accepts,
+    Fails,
+    NeverAnswers,
+}
+
+#[derive(Default)]
+struct Simulation {
+    state: State,
+    pacing: Pacing,
+    now_s: u64,
+    /// Channel, second and message of each request.
+    requests: Vec<(u64, u64, ChannelMessage)>,
+}
+
+impl Simulation {
+    fn apply(&mut self, command: Command) {
+        let entry = Entry {
+            stamp_us: self.now_s * SECOND_US,
+            actor: LEADER.to_owned(),
+            idempotency_key: None,
+            command,
+        };
+        let events = self.state.apply(self.state.index() + 1, &entry);
+        assert!(
+            !matches!(events[..], [Event::Rejected { .. }]),
+            "{events:?}"
+        );
+    }
+
+    fn add_channel(&mut self, name: &str) -> u64 {
+        self.apply(Command::SetChannel(SetChannel {
+            key: ChannelKey {
+                owner: ChannelOwner::PlatformTeam,
+                name: name.to_owned(),
+            },
+            target: ChannelTarget {
+                kind: "slack".to_owned(),
+                shown: "chat.example".to_owned(),
+                sealed: name.into(),
+            },
+            topics: vec![Topic::Help],
+            replace: false,
+        }));
+        self.state.index()
+    }
+
+    fn notify(&mut self, number: u64) {
+        self.apply(Command::Notify(Notify {
+            key: number.to_string(),
+            topic: Topic::Help,
+            to: Audience::PlatformTeam,
+            title: format!("request {number}"),
+            text: "x".repeat(100),
+        }));
+    }
+
+    fn channel(&self, id: u64) -> &Channel {
+        self.state.notifications().channel(id).unwrap()
+    }
+
+    /// One second of the leader's loop.
+    fn tick(&mut self, endpoint: impl Fn(u64) -> Endpoint) {
+        self.now_s += 1;
+        let now_us = self.now_s * SECOND_US;
+        for id in self.pacing.begin(&self.state, now_us) {
+            self.apply(Command::ComposeMessage(ComposeMessage { channel: id }));
+            let message = self.channel(id).queue.sending.clone().unwrap();
+            self.requests.push((id, self.now_s, message));
+            let error = match endpoint(id) {
+                Endpoint::NeverAnswers => continue,
+                Endpoint::Fails => Some("answered 503".to_owned()),
+                Endpoint::Accepts => None,
+            };
+            self.pacing.end(id, error.is_none(), now_us);
+            if let Some(command) = record(self.channel(id), error) {
+                self.apply(command);
+            }
+        }
+    }
+
+    fn pass(&mut self, seconds: u64, endpoint: Endpoint) {
+        (0..seconds).for_each(|_| self.tick(|_| endpoint));
+    }
+
+    /// The next leader has a snapshot of the state and nothing else.
+    fn change_leader(&mut self) {
+        self.state = serde_json::from_str(&serde_json::to_string(&self.state).unwrap()).unwrap();
+        self.pacing = Pacing::default();
+    }
+
+    /// The messages of a channel without repeats. Only a repeat that equals the request before it is left out.
+    fn messages(&self, id: u64) -> Vec<&ChannelMessage> {
+        let requests = self.requests.iter().filter(|request| request.0 == id);
+        let mut messages: Vec<_> = requests.map(|request| &request.2).collect();
+        messages.dedup();
+        messages
+    }
+
+    #[track_caller]
+    fn assert_received(&self, id: u64, expected: Range<u64>) {
+        let messages = self.messages(id);
+        let notices = messages.iter().flat_map(|message| &message.notices);
+        let numbers: Vec<u64> = notices.map(|one| one.subject.parse().unwrap()).collect();
+        assert_eq!(numbers, expected.collect::<Vec<_>>());
+        let keys: std::collections::BTreeSet<_> = messages.iter().map(|one| &one.key).collect();
+        assert_eq!(keys.len(), messages.len(), "each message has its own key");
+        assert_eq!(self.channel(id).queue.undelivered(), 0);
+    }
+}
+
+#[test]
+fn an_hour_of_outage_and_a_new_leader_lose_nothing_and_delay_no_other_channel() {
+    let mut simulation = Simulation::default();
+    let [down, silent, healthy] =
+        ["down", "silent", "healthy"].map(|name| simulation.add_channel(name));
+    let endpoint = |id| match id {
+        _ if id == down => Endpoint::Fails,
+        _ if id == silent => Endpoint::NeverAnswers,
+        _ => Endpoint::Accepts,
+    };
+    for number in 0..720 {
+        simulation.notify(number);
+        (0..5).for_each(|_| simulation.tick(endpoint));
+        assert_eq!(simulation.channel(healthy).queue.undelivered(), 0);
+        if number == 400 {
+            simulation.change_leader();
+        }
+    }
+    let tries = simulation
+        .requests
+        .iter()
+        .filter(|request| request.0 == down);
+    let seconds: Vec<u64> = tries.map(|request| request.1).collect();
+    let pauses: Vec<u64> = seconds.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert_eq!(pauses[..11], [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+    assert_eq!(simulation.messages(down).len(), 1, "every try was the same");
+    let failure = simulation.channel(down).queue.failure.clone().unwrap();
+    assert_eq!(failure.since_us, seconds[0] * SECOND_US);
+    assert!(record(simulation.channel(down), Some(failure.error)).is_none());
+
+    simulation
+        .pacing
+        .end(silent, false, simulation.now_s * SECOND_US);
+    simulation.pass(310, Endpoint::Accepts);
+    for id in [down, silent, healthy] {
+        simulation.assert_received(id, 0..720);
+    }
+    assert_eq!(simulation.channel(down).queue.failure, None);
+}
+
+#[test]
+fn a_burst_is_one_message_and_an_endless_one_is_sent_each_minute() {
+    let mut simulation = Simulation::default();
+    let id = simulation.add_channel("chat");
+    for number in 0..90 {
+        simulation.notify(number);
+        simulation.pass(1, Endpoint::Accepts);
+    }
+    simulation.pass(3, Endpoint::Accepts);
+    let sizes: Vec<_> = simulation
+        .messages(id)
+        .iter()
+        .map(|one| one.notices.len())
+        .collect();
+    assert_eq!(sizes, [60, 30]);
+    simulation.assert_received(id, 0..90);
+}
+
+#[test]
+fn a_full_queue_drops_its_oldest_notices_and_the_next_message_counts_them() {
+    let mut simulation = Simulation::default();
+    let id = simulation.add_channel("chat");
+    (0..2_000).for_each(|number| simulation.notify(number));
+    let dropped = simulation.channel(id).queue.dropped();
+    assert!((1..500).contains(&dropped), "{dropped}");
+    simulation.pass(20, Endpoint::Accepts);
+    simulation.assert_received(id, dropped..2_000);
+    assert_eq!(simulation.messages(id)[0].dropped, dropped);
+    assert_eq!(simulation.channel(id).queue.dropped(), 0);
+}
+
+#[test]
+fn new_settings_end_the_pause_and_a_late_confirmation_removes_no_later_message() {
+    let mut simulation = Simulation::default();
+    let id = simulation.add_channel("chat");
+    simulation.notify(0);
+    simulation.pass(600, Endpoint::Fails);
+    let late = record(simulation.channel(id), None).unwrap();
+    simulation.apply(Command::AllowNetwork(AllowNetwork {
+        network: "10.0.0.0/8".to_owned(),
+        is_allowed: true,
+    }));
+    simulation.pass(1, Endpoint::Accepts);
+    simulation.assert_received(id, 0..1);
+    simulation.notify(1);
+    simulation.pass(3, Endpoint::Fails);
+    simulation.apply(late);
+    assert!(simulation.channel(id).queue.sending.is_some());
+}
