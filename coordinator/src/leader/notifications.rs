@@ -84,10 +84,9 @@ fn has_message(channel: &Channel, now_us: u64) -> bool {
 
 /// The command that records the end of a try. `None` for an error that the log has already, so that an outage does not
 /// fill the log and the audit.
-fn record(channel: &Channel, error: Option<String>) -> Option<Command> {
+fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Command> {
     let known = channel.queue.failure.as_ref().map(|one| &one.error);
     let is_news = error.is_none() || error.as_ref() != known;
-    let key = channel.queue.sending.as_ref()?.key.clone();
     is_news.then_some(Command::NoteDelivery(NoteDelivery {
         channel: channel.id,
         key,
@@ -126,11 +125,11 @@ async fn deliver(driver: &DriverHandle, seal: &Seal, id: u64) -> Option<()> {
         )
         .await?;
     }
-    let (channel, receiver) = driver.read(|state| {
+    let (message, receiver) = driver.read(|state| {
         let channel = state.notifications().channel(id)?;
-        Some((channel.clone(), Receiver::of(state, seal, channel)))
+        let message = channels::message(channel.queue.sending.as_ref()?);
+        Some((message, Receiver::of(state, seal, channel)))
     })?;
-    let message = channels::message(channel.queue.sending.as_ref()?);
     let sent = receiver.send(&message).await;
     let outcome = if sent.is_ok() { "delivered" } else { "failed" };
     metrics::counter!("coordinator_notification_tries_total", "outcome" => outcome).increment(1);
@@ -139,7 +138,9 @@ async fn deliver(driver: &DriverHandle, seal: &Seal, id: u64) -> Option<()> {
         None => error.to_string(),
     });
     let error = error.map(|error| cut_to(&error, LONGEST_ERROR_BYTES));
-    if let Some(command) = record(&channel, error) {
+    let command =
+        driver.read(|state| record(state.notifications().channel(id)?, message.key, error));
+    if let Some(command) = command {
         propose(driver, command).await?;
     }
     sent.ok()

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt;
 
-/// Most bytes that wait in one channel: about 1,500 ended runs. Past it the oldest notices are dropped and counted.
-pub const LONGEST_QUEUE_BYTES: usize = 256 * 1024;
+/// Most bytes that wait in one channel: about 15,000 ended runs. Past it the oldest notices are dropped and counted.
+pub const LONGEST_QUEUE_BYTES: usize = 2 * 1024 * 1024;
 /// Most bytes of notices in one message. Slack cuts a message at 40,000 characters.
 const LONGEST_MESSAGE_BYTES: usize = 32_000;
 const LONGEST_TITLE_BYTES: usize = 200;

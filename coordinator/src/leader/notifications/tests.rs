@@ -21,6 +21,8 @@ struct Simulation {
     state: State,
     pacing: Pacing,
     now_s: u64,
+    /// The text of every notice.
+    text: String,
     /// Channel, second and message of each request.
     requests: Vec<(u64, u64, ChannelMessage)>,
 }
@@ -63,12 +65,17 @@ impl Simulation {
             topic: Topic::Help,
             to: Audience::PlatformTeam,
             title: format!("request {number}"),
-            text: "x".repeat(100),
+            text: self.text.clone(),
         }));
     }
 
     fn channel(&self, id: u64) -> &Channel {
         self.state.notifications().channel(id).unwrap()
+    }
+
+    fn record(&self, id: u64, error: Option<String>) -> Option<Command> {
+        let key = self.channel(id).queue.sending.as_ref().unwrap().key.clone();
+        record(self.channel(id), key, error)
     }
 
     /// One second of the leader's loop.
@@ -85,7 +92,7 @@ impl Simulation {
                 Endpoint::Accepts => None,
             };
             self.pacing.end(id, error.is_none(), now_us);
-            if let Some(command) = record(self.channel(id), error) {
+            if let Some(command) = self.record(id, error) {
                 self.apply(command);
             }
         }
@@ -149,7 +156,7 @@ fn an_hour_of_outage_and_a_new_leader_lose_nothing_and_delay_no_other_channel() 
     assert_eq!(simulation.messages(down).len(), 1, "every try was the same");
     let failure = simulation.channel(down).queue.failure.clone().unwrap();
     assert_eq!(failure.since_us, seconds[0] * SECOND_US);
-    assert!(record(simulation.channel(down), Some(failure.error)).is_none());
+    assert!(simulation.record(down, Some(failure.error)).is_none());
 
     simulation
         .pacing
@@ -183,11 +190,12 @@ fn a_burst_is_one_message_and_an_endless_one_is_sent_each_minute() {
 fn a_full_queue_drops_its_oldest_notices_and_the_next_message_counts_them() {
     let mut simulation = Simulation::default();
     let id = simulation.add_channel("chat");
-    (0..2_000).for_each(|number| simulation.notify(number));
+    simulation.text = "x".repeat(10_000);
+    (0..250).for_each(|number| simulation.notify(number));
     let dropped = simulation.channel(id).queue.dropped();
-    assert!((1..500).contains(&dropped), "{dropped}");
-    simulation.pass(20, Endpoint::Accepts);
-    simulation.assert_received(id, dropped..2_000);
+    assert!((40..50).contains(&dropped), "{dropped}");
+    simulation.pass(80, Endpoint::Accepts);
+    simulation.assert_received(id, dropped..250);
     assert_eq!(simulation.messages(id)[0].dropped, dropped);
     assert_eq!(simulation.channel(id).queue.dropped(), 0);
 }
@@ -198,7 +206,7 @@ fn new_settings_end_the_pause_and_a_late_confirmation_removes_no_later_message()
     let id = simulation.add_channel("chat");
     simulation.notify(0);
     simulation.pass(600, Endpoint::Fails);
-    let late = record(simulation.channel(id), None).unwrap();
+    let late = simulation.record(id, None).unwrap();
     simulation.apply(Command::AllowNetwork(AllowNetwork {
         network: "10.0.0.0/8".to_owned(),
         is_allowed: true,
