@@ -71,8 +71,6 @@ impl Topic {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Audience {
-    /// The user of this name. Nobody, if users of several tenants have it: use [`Self::UserIn`] where the tenant is known.
-    User(UserName),
     /// The user of this name in this tenant.
     UserIn(UserName, TenantName),
     /// The channels of the platform team, and those of platform administrators.

@@ -49,6 +49,18 @@ impl Notifications {
         self.channels.iter().find(|channel| channel.id == id)
     }
 
+    /// Channels follow a person whose groups have moved them to another tenant.
+    pub(super) fn move_channels(&mut self, user: &UserName, from: &TenantName, to: &TenantName) {
+        for channel in &mut self.channels {
+            if let ChannelOwner::User(name, tenant) = &mut channel.key.owner
+                && name == user
+                && tenant == from
+            {
+                tenant.clone_from(to);
+            }
+        }
+    }
+
     pub(super) fn channel_mut(&mut self, id: u64) -> Option<&mut Channel> {
         self.channels.iter_mut().find(|channel| channel.id == id)
     }
@@ -65,14 +77,10 @@ impl State {
 
     /// The highest role of a channel's owner. `None`: they have no access any more.
     pub fn role_of_owner(&self, owner: &ChannelOwner, now_us: u64) -> Option<Role> {
-        let ChannelOwner::User(user, tenant) = owner else {
-            return Some(Role::PlatformAdmin);
-        };
-        let tokens = self.tokens.values().filter(|token| {
-            let is_owners = token.user == *user && token.tenant == *tenant;
-            is_owners && token.role.is_a_users() && token.holds(now_us)
-        });
-        tokens.map(|token| token.role).max()
+        match owner {
+            ChannelOwner::User(user, tenant) => self.role_of(user, tenant, now_us),
+            ChannelOwner::PlatformTeam => Some(Role::PlatformAdmin),
+        }
     }
 
     fn has_role(&self, owner: &ChannelOwner, needed: Role) -> bool {
@@ -115,17 +123,7 @@ impl State {
             (Audience::UserIn(user, tenant), ChannelOwner::User(name, own)) => {
                 (user, tenant) == (name, own) && state.has_role(owner, Role::Viewer)
             }
-            (Audience::User(user), ChannelOwner::User(name, own)) => {
-                user == name
-                    && !state.has_namesake(user, own)
-                    && state.has_role(owner, Role::Viewer)
-            }
         });
-    }
-
-    fn has_namesake(&self, user: &UserName, tenant: &TenantName) -> bool {
-        let mut tokens = self.tokens.values();
-        tokens.any(|one| one.user == *user && one.tenant != *tenant && one.holds(self.time_us))
     }
 
     /// Queues a notice for each run that has ended, and one for a whole array when its last element has.

@@ -393,7 +393,10 @@ impl State {
             return;
         };
         let settings = self.directory.settings.as_ref();
+        let former_tenant = account.tenant.clone();
         account.follow(settings);
+        self.notifications
+            .move_channels(user, &former_tenant, &account.tenant);
         let life_us = settings.map_or(0, |settings| settings.token_life_ms * 1000);
         let valid_until_us = account.confirmed_us.saturating_add(life_us);
         let actor = format!("user:{user}");

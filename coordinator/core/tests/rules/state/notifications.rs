@@ -11,7 +11,7 @@ fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()
 }
 
-fn set(owner: &ChannelOwner, name: &str, topics: &[Topic], replace: bool) -> Command {
+pub fn set(owner: &ChannelOwner, name: &str, topics: &[Topic], replace: bool) -> Command {
     Command::SetChannel(SetChannel {
         key: ChannelKey {
             owner: owner.clone(),
@@ -266,8 +266,6 @@ fn a_notice_reaches_its_audience_once_for_each_key_and_no_namesake() {
     };
     for (to, expected) in [
         (Audience::PlatformTeam, "root@other team"),
-        (Audience::User(user("bob")), "bob@default"),
-        (Audience::User(user("ana")), ""),
         (
             Audience::UserIn(user("ana"), tenant_name("other")),
             "ana@other",

@@ -126,6 +126,24 @@ fn anas_role(world: &World, tenant: &str) -> Option<Role> {
 }
 
 #[test]
+fn a_channel_follows_its_owner_to_another_tenant_and_outlives_their_token() {
+    let mut world = world();
+    world.accept(sign_on("t1", "s-1", "ana", &["nlp"]));
+    let [before, after] =
+        ["nlp", "vision"].map(|one| ChannelOwner::User(user("ana"), tenant_name(one)));
+    world.accept(super::notifications::set(
+        &before,
+        "chat",
+        &[Topic::Node],
+        false,
+    ));
+    world.accept(renew_ana(&world, &["vision"]));
+    assert_eq!(world.state.notifications().channels[0].key.owner, after);
+    let role = world.state.role_of_owner(&after, world.now_us + DAY_US);
+    assert_eq!(role, Some(Role::Member));
+}
+
+#[test]
 fn the_highest_role_counts_and_the_first_rule_among_equals() {
     let mut world = world();
     world.accept(sign_on("a", "1", "ana", &["vision", "nlp"]));
