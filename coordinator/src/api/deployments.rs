@@ -82,7 +82,7 @@ fn require_own(
         };
         // A schedule that was taken over goes on replacing what it deployed for its former owner.
         match identity.run() {
-            Some(run) if state.succeeds(run, owned.user, owned.users_tenant) => Ok(()),
+            Some(run) if state.is_of_former_schedule(run, owned.user, owned.users_tenant) => Ok(()),
             _ => identity.require_own(state, &owned),
         }
     })

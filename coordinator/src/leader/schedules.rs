@@ -3,7 +3,9 @@
 use super::LEADER;
 use crate::cron::Calendar;
 use crate::driver::DriverHandle;
-use coordinator_core::model::{FINGERPRINT_TAG, RunId, RunOutcome, RunPhase, Schedule};
+use coordinator_core::model::{
+    FINGERPRINT_TAG, PEOPLE_LEVEL, RunId, RunOutcome, RunPhase, Schedule,
+};
 use coordinator_core::state::commands::{
     ChangeSchedule, CheckData, NoteFingerprint, NoteTimes, ScheduleChange, StartScheduled,
 };
@@ -53,8 +55,13 @@ fn next_command(
     if schedule.paused.is_some() {
         return None;
     }
+    let inability = state.must_pause(schedule, now_us);
+    if inability.is_some() && state.cluster().supports(PEOPLE_LEVEL) {
+        let change = ScheduleChange::PauseIfUnable;
+        return Some(Command::ChangeSchedule(ChangeSchedule { key, change }));
+    }
     let calendar = Calendar::of(&schedule.triggers).map_err(|refusal| refusal.message);
-    let calendar = match state.must_pause(schedule, now_us).map_or(calendar, Err) {
+    let calendar = match inability.map_or(calendar, Err) {
         Ok(calendar) => calendar,
         Err(reason) => {
             let change = ScheduleChange::Pause {

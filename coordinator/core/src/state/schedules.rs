@@ -124,7 +124,12 @@ impl State {
     }
 
     /// Whether a run was started by a schedule that this user once owned.
-    pub fn succeeds(&self, run: RunId, user: &UserName, users_tenant: &TenantName) -> bool {
+    pub fn is_of_former_schedule(
+        &self,
+        run: RunId,
+        user: &UserName,
+        users_tenant: &TenantName,
+    ) -> bool {
         let tenant = self.runs.get(&run).map(|run| &run.tenant);
         let schedules = tenant.and_then(|tenant| self.schedules.get(tenant));
         let mut schedules = schedules.into_iter().flat_map(BTreeMap::values);

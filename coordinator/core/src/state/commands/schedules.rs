@@ -2,8 +2,8 @@
 
 use super::{Applied, Record, of_spec};
 use crate::model::{
-    DataCheck, Due, ModelName, PIPELINES_LEVEL, Role, Schedule, SchedulePause, TenantName,
-    Triggers, UserName, WorkloadSpec,
+    DataCheck, Due, ModelName, PEOPLE_LEVEL, PIPELINES_LEVEL, Role, Schedule, SchedulePause,
+    TenantName, Triggers, UserName, WorkloadSpec,
 };
 use crate::policy::{Refusal, RefusalKind, ensure};
 use crate::state::{Event, Outcome, ScheduleKey, State};
@@ -226,6 +226,9 @@ pub enum ScheduleChange {
         /// Why.
         reason: Option<String>,
     },
+    /// Pause it for the reason of [`State::must_pause`]. Refused if that no longer holds: somebody may have resumed or taken
+    /// over the schedule since the leader looked.
+    PauseIfUnable,
     /// End a pause. Times that have passed meanwhile are not made up for.
     Resume,
     /// Start its run now, or after the one that is under way.
@@ -253,7 +256,7 @@ pub struct ChangeSchedule {
 impl ChangeSchedule {
     pub(super) fn action(&self) -> &'static str {
         match self.change {
-            ScheduleChange::Pause { .. } => "schedule.pause",
+            ScheduleChange::Pause { .. } | ScheduleChange::PauseIfUnable => "schedule.pause",
             ScheduleChange::Resume => "schedule.resume",
             ScheduleChange::Start => "schedule.trigger",
             ScheduleChange::TakeOver { .. } => "schedule.take-over",
@@ -269,6 +272,12 @@ impl ChangeSchedule {
     }
 }
 
+fn pause(schedule: &mut Schedule, actor: &str, reason: Option<String>) {
+    schedule.drop_due("the schedule was paused");
+    let by = actor.to_owned();
+    schedule.paused = Some(SchedulePause { by, reason });
+}
+
 fn resume(schedule: &mut Schedule, now_us: u64) {
     if schedule.paused.take().is_some() {
         schedule.handled_us = now_us;
@@ -279,12 +288,16 @@ fn resume(schedule: &mut Schedule, now_us: u64) {
 
 impl Applied for ChangeSchedule {
     fn feature_level(&self) -> u32 {
-        PIPELINES_LEVEL
+        match self.change {
+            ScheduleChange::PauseIfUnable => PEOPLE_LEVEL,
+            _ => PIPELINES_LEVEL,
+        }
     }
 
     fn apply(&self, state: &mut State, actor: &str) -> Outcome {
         let (now_us, name) = (state.time_us, &self.key.name);
         let access = state.owners_role(state.schedule(&self.key)?, now_us);
+        let inability = state.must_pause(state.schedule(&self.key)?, now_us);
         let schedule = state.schedule_mut(&self.key)?;
         match &self.change {
             ScheduleChange::Pause { reason } => {
@@ -297,9 +310,11 @@ impl Applied for ChangeSchedule {
                             .allowed(format!("{LONGEST_REASON} bytes"))
                     },
                 )?;
-                schedule.drop_due("the schedule was paused");
-                let (by, reason) = (actor.to_owned(), reason.clone());
-                schedule.paused = Some(SchedulePause { by, reason });
+                pause(schedule, actor, reason.clone());
+            }
+            ScheduleChange::PauseIfUnable => {
+                let reason = inability.ok_or_else(|| self.conflict("can run again"))?;
+                pause(schedule, actor, Some(reason));
             }
             ScheduleChange::Resume => {
                 access.map_err(|why| {
@@ -339,13 +354,14 @@ impl Applied for ChangeSchedule {
     }
 
     fn record(&self, state: &State) -> Record {
-        let owner = state
-            .schedule(&self.key)
-            .ok()
-            .map(|schedule| &schedule.owner);
-        let record = Record::default().with("owner", &owner);
+        let schedule = state.schedule(&self.key).ok();
+        let record = Record::default().with("owner", &schedule.map(|one| &one.owner));
         match &self.change {
             ScheduleChange::Pause { reason } => record.with("reason", reason),
+            ScheduleChange::PauseIfUnable => {
+                let reason = schedule.and_then(|one| state.must_pause(one, state.time_us));
+                record.with("reason", &reason)
+            }
             _ => record,
         }
     }

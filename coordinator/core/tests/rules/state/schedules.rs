@@ -222,7 +222,10 @@ fn a_schedule_starts_nothing_for_an_owner_without_access_and_can_be_taken_over()
     world.now_us = 86_400 * SECOND;
     pass(&mut world, 0, true);
     assert_eq!(start(&mut world), None);
-    world.accept(change(ScheduleChange::Pause { reason: None }));
+    world.accept(change(ScheduleChange::PauseIfUnable));
+    let pause = nightly(&world).paused.as_ref().unwrap();
+    let reason = pause.reason.as_deref();
+    assert_eq!(reason, Some("its owner ana has no access any more"));
     world.refuse(change(ScheduleChange::Resume));
 
     let home = TenantName::default_tenant();
@@ -230,11 +233,13 @@ fn a_schedule_starts_nothing_for_an_owner_without_access_and_can_be_taken_over()
         user: user("eve"),
         users_tenant: home.clone(),
     }));
+    // The leader has looked before the take-over.
+    world.refuse(change(ScheduleChange::PauseIfUnable));
     world.accept(change(ScheduleChange::Start));
     let run = start(&mut world).unwrap();
     assert_eq!(world.run(run).user, user("eve"));
-    assert!(world.state.succeeds(run, &user("ana"), &home));
-    assert!(!world.state.succeeds(run, &user("bob"), &home));
+    assert!(world.state.is_of_former_schedule(run, &user("ana"), &home));
+    assert!(!world.state.is_of_former_schedule(run, &user("bob"), &home));
 }
 
 #[test]
