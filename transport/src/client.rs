@@ -151,6 +151,17 @@ pub fn plain_config(authority_pem: Option<&str>) -> Result<ClientConfig, Transpo
     if let Some(pem) = authority_pem {
         roots.add(identity::one_certificate(pem)?)?;
     }
+    trusting(roots)
+}
+
+/// For servers outside the cluster: trusts the machine's certificate authorities, or those of `SSL_CERT_FILE`.
+pub fn outside_config() -> ClientConfig {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    trusting(roots).expect("ring supports the default versions of TLS")
+}
+
+fn trusting(roots: RootCertStore) -> Result<ClientConfig, TransportError> {
     Ok(ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

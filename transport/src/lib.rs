@@ -25,7 +25,9 @@ mod subject;
 mod verifier;
 
 pub use authority::{Authority, LIFETIME, Request};
-pub use client::{Connector, client_config, connector, joining_config, plain_config};
+pub use client::{
+    Connector, client_config, connector, joining_config, outside_config, plain_config,
+};
 pub use identity::{Certificate, Identity, public_server_config};
 pub use join::{CallError, JoinToken, call, join};
 pub use local::{causes, connect_locally, root_cause, was_left_unread};

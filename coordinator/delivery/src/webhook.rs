@@ -11,8 +11,8 @@ use http::response::Parts;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
+use platform_transport::outside_config;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -27,18 +27,7 @@ const LONGEST_URL_BYTES: usize = 2_000;
 /// For each address, so that a silent one leaves time for the next.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Trusts the machine's certificate authorities, or those of `SSL_CERT_FILE`.
-static TLS: LazyLock<TlsConnector> = LazyLock::new(|| {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    #[allow(deprecated, reason = "the alternative, aws-lc, needs cmake to build")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions of TLS")
-        .with_root_certificates(roots);
-    Arc::new(config.with_no_client_auth()).into()
-});
+static TLS: LazyLock<TlsConnector> = LazyLock::new(|| Arc::new(outside_config()).into());
 
 /// Reads a URL, which may be relative to the one that has redirected to it.
 fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {

@@ -8,9 +8,9 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use openidconnect::url::{Host, Url};
-use platform_transport::root_cause;
+use platform_transport::{outside_config, root_cause};
 use serde_json::Value;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -78,21 +78,9 @@ pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SignOnError> {
 #[derive(Default)]
 pub(crate) struct Requests(OnceLock<Client<HttpsConnector<HttpConnector>, Full<Bytes>>>);
 
-#[allow(
-    deprecated,
-    reason = "post-quantum key agreement needs aws-lc, which needs cmake to build"
-)]
 fn client() -> Client<HttpsConnector<HttpConnector>, Full<Bytes>> {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let ring = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = rustls::ClientConfig::builder_with_provider(ring)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions of TLS")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
     let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(tls)
+        .with_tls_config(outside_config())
         .https_or_http()
         .enable_http1()
         .build();

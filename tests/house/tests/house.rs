@@ -83,7 +83,11 @@ const DIRECTIONS: &[(&str, &str, &[&str])] = &[
         "coordinator/simulation",
         &["coordinator-core"],
     ),
-    ("coordinator-delivery", "coordinator/delivery", &[]),
+    (
+        "coordinator-delivery",
+        "coordinator/delivery",
+        &["platform-transport"],
+    ),
     (
         "coordinator-finance",
         "coordinator/finance",
