@@ -6,17 +6,22 @@ use crate::commands::approvals::Approvals;
 use crate::commands::artifacts::Artifacts;
 use crate::commands::audit::Audit;
 use crate::commands::budgets::Budgets;
+use crate::commands::calendar::Calendar;
 use crate::commands::cluster::Cluster;
 use crate::commands::cost::Cost;
 use crate::commands::decisions::Decisions;
 use crate::commands::deployments::{Deployments, deploy::Deploy};
 use crate::commands::enter::{Exec, PortForward};
+use crate::commands::friction::Friction;
+use crate::commands::help::Help;
 use crate::commands::import::Import;
 use crate::commands::invitation::Invite;
 use crate::commands::models::Models;
 use crate::commands::new::New;
 use crate::commands::nodes::Nodes;
+use crate::commands::notifications::Notifications;
 use crate::commands::open::Open;
+use crate::commands::people::People;
 use crate::commands::pipelines::Pipelines;
 use crate::commands::policy::Policy;
 use crate::commands::pools::Pools;
@@ -28,6 +33,7 @@ use crate::commands::schedule::ScheduleArgs;
 use crate::commands::secrets::Secrets;
 use crate::commands::serve::{args::Service, launcher::Launcher, up::Up};
 use crate::commands::settings::CheckSettings;
+use crate::commands::sign_on::SignOn;
 use crate::commands::simulate::Simulate;
 use crate::commands::start::Start;
 use crate::commands::sync::Sync;
@@ -44,6 +50,7 @@ Start here:
   platform ps                               what runs and what waits
   platform deploy NAME --production         serve a model that a run has registered
   platform cost --by team                   what it cost
+  platform help \"how do I ...\"              search the docs
 
 `platform COMMAND --help` has examples. Every command takes --json.";
 
@@ -111,18 +118,31 @@ pub enum Command {
     Label(Label),
     /// Models that drift or have lost accuracy, and schedules that have paused themselves
     Alerts,
+    /// Get news by chat, e-mail or webhook: runs that end, budgets, approvals, drift, nodes
+    #[command(subcommand)]
+    Notifications(Notifications),
     /// Releases that want a second person's word
     #[command(subcommand)]
     Approvals(Approvals),
     /// Files that runs have kept
     #[command(subcommand)]
     Artifacts(Artifacts),
-    /// What was spent, by team, project, user, model, tenant or run
+    /// What was spent, by team, project, user, model, tenant, run or month; files for finance
     Cost(Cost),
     /// How much of the GPUs' time is runs of the platform, and who uses them beside it
     Adoption(Adoption),
+    /// The engineers whom the adoption report counts, and what is kept of you
+    #[command(subcommand)]
+    People(People),
     /// Send what was tracked while no server was there
     Sync(Sync),
+    /// Search the docs, or ask the platform team
+    Help(Help),
+    /// Office hours, tips, workshops and other events of the platform team
+    #[command(subcommand)]
+    Calendar(Calendar),
+    /// What gets in people's way, by cause, and what they did next
+    Friction(Friction),
 
     /// Start everything on this machine: coordinator, agent and store in one process
     Up(Up),
@@ -177,7 +197,7 @@ pub enum Command {
     Open(Open),
     /// Who the token belongs to and which platform answers
     Whoami,
-    /// Remember a platform and a token, after trying them
+    /// Log in to a platform, by its sign-on provider or with a token
     Login(Login),
     /// Print a link by which people join your team
     Invite(Invite),
@@ -186,6 +206,9 @@ pub enum Command {
     /// Create, list and revoke tokens
     #[command(subcommand)]
     Tokens(Tokens),
+    /// Let people log in through your company's identity provider
+    #[command(subcommand)]
+    SignOn(SignOn),
 
     /// Print the completion script of a shell
     Completion(Completion),

@@ -1,6 +1,6 @@
 //! Which function does which command, and the runtime that it needs.
 
-use crate::args::Command;
+use crate::args::{Cli, Command};
 use crate::commands::deployments::{self, deploy};
 use crate::commands::runs::{self, cancel, logs};
 use crate::commands::serve::args::{Agent, AgentVerb, Service};
@@ -9,13 +9,16 @@ use crate::commands::serve::{
 };
 use crate::commands::{
     Outcome, access, adoption, alerts, approvals, artifacts, audit, budgets, cluster, cost,
-    decisions, enter, import, invitation, models, new, nodes, open, pipelines, policy, pools,
-    predict, quotas, run, schedule, secrets, settings, simulate, start, sync, templates, tenants,
+    decisions, enter, import, invitation, models, new, nodes, notifications, open, pipelines,
+    policy, pools, predict, quotas, run, schedule, secrets, settings, sign_on, simulate, start,
+    sync, templates, tenants,
 };
+use crate::commands::{calendar, friction, help, people};
 use crate::completion;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::Printer;
+use clap::CommandFactory as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -46,8 +49,12 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Approvals(verb) => ask(approvals::run(&client()?, printer, verb)),
         Command::Artifacts(verb) => ask(artifacts::run(&client()?, printer, verb)),
         Command::Cost(args) => ask(cost::report(&client()?, printer, args)),
-        Command::Adoption(args) => ask(adoption::report(&client()?, printer, args)),
+        Command::Adoption(args) => ask(adoption::run(&client()?, printer, args)),
+        Command::People(verb) => ask(people::run(&client()?, printer, verb)),
         Command::Sync(args) => ask(sync::run(global, printer, args)),
+        Command::Help(args) => ask(help::run(global, printer, args, Cli::command())),
+        Command::Calendar(verb) => ask(calendar::run(&client()?, printer, verb)),
+        Command::Friction(args) => ask(friction::run(&client()?, printer, args)),
 
         Command::Up(args) => serve(up::run(printer, args)),
         Command::Service(Service::Coordinator(args)) => {
@@ -72,6 +79,7 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Tenants(verb) => ask(tenants::run(&client()?, printer, verb)),
         Command::Quotas(verb) => ask(quotas::run(&client()?, printer, verb)),
         Command::Budgets(verb) => ask(budgets::run(&client()?, printer, verb)),
+        Command::Notifications(verb) => ask(notifications::run(&client()?, printer, verb)),
         Command::Secrets(verb) => ask(secrets::run(&client()?, printer, verb)),
         Command::Policy(verb) => ask(policy::run(&client()?, printer, verb)),
 
@@ -84,8 +92,9 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Whoami => ask(access::whoami(&client()?, printer)),
         Command::Login(args) => ask(access::login(global, printer, args)),
         Command::Invite(args) => ask(invitation::create(&client()?, printer, args)),
-        Command::Logout => access::logout(printer),
+        Command::Logout => ask(access::logout(printer)),
         Command::Tokens(verb) => ask(access::tokens(&client()?, printer, verb)),
+        Command::SignOn(verb) => ask(sign_on::run(&client()?, printer, verb)),
 
         Command::Completion(args) => completion::run(printer, &args),
         Command::Reference { http } => completion::print_reference(printer, http),

@@ -4,9 +4,12 @@
 //! leader does and serves one port. Architecture invariant: nothing here decides; rules live in
 //! `coordinator-core`, and this crate only performs effects and converts at the edge.
 
+mod adoption;
 mod api;
 pub mod backup;
 mod blobs;
+pub mod calendar;
+mod channels;
 mod convert_agent;
 mod cron;
 pub mod driver;
@@ -19,7 +22,10 @@ mod run_tokens;
 mod seal;
 mod secrets;
 mod sessions;
+mod sign_on;
 pub mod storage;
+mod support;
+mod token_uses;
 mod traffic;
 mod visits;
 
@@ -220,11 +226,18 @@ pub async fn start(
     let run_tokens = RunTokens::new(&seal::material(member.as_deref(), folder)?);
     let hub = sessions::Hub::new(run_tokens.clone());
     let traffic = traffic::Traffic::default();
+    let sign_on = Arc::new(sign_on::SignOnClient::new(seal.clone()));
+    let token_uses = token_uses::TokenUses::default();
     let loops = leader::run(
         driver.clone(),
         hub.clone(),
         tracking.clone(),
         traffic.clone(),
+        leader::Access {
+            sign_on: Arc::clone(&sign_on),
+            token_uses: token_uses.clone(),
+            seal: seal.clone(),
+        },
         config.lease,
         shutdown.clone(),
     );
@@ -234,6 +247,9 @@ pub async fn start(
         traffic,
         refusals: api::Refusals::default(),
         codes: api::Codes::default(),
+        logins: api::Logins::default(),
+        sign_on,
+        token_uses,
         visits: visits::Visits::default(),
         seal,
         run_tokens,
@@ -248,6 +264,10 @@ pub async fn start(
     let mut tls = None;
     let mut background = JoinSet::new();
     background.spawn(loops);
+    let posting = shutdown
+        .clone()
+        .run_until_cancelled_owned(api::post_weekly(app.clone()));
+    background.spawn(async move { posting.await.unwrap_or_default() });
     if let Some(member) = member {
         let messages = PeerMessages::service(driver.clone(), local_blobs, raft_folder, disk);
         router = router.route_service("/platform.peer.v1.PeerService/{*method}", messages);

@@ -14,16 +14,21 @@ mod budgets;
 mod cluster;
 mod decisions;
 mod deployments;
+mod finance;
 mod history;
 mod nodes;
+mod notifications;
 pub mod number;
 mod outlook;
+mod people;
 mod pipelines;
 mod routes;
 mod runs;
 mod schedules;
 mod sessions;
 mod settings;
+mod sign_on;
+mod support;
 mod tracking;
 
 pub use adoption::*;
@@ -34,21 +39,28 @@ pub use budgets::*;
 pub use cluster::*;
 pub use decisions::*;
 pub use deployments::*;
+pub use finance::*;
 pub use history::*;
 pub use nodes::*;
+pub use notifications::*;
 pub use outlook::*;
+pub use people::*;
 pub use pipelines::*;
 pub use routes::*;
 pub use runs::*;
 pub use schedules::*;
 pub use sessions::*;
 pub use settings::*;
+pub use sign_on::*;
+pub use support::*;
 pub use tracking::*;
 
 pub use platform_spec::{
     AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed, Overlap, RunPolicy,
     ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
+pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
+pub use platform_spec::{FinancePolicy, SharedCost};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

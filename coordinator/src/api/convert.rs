@@ -10,14 +10,14 @@ use coordinator_core::model::{
     Attempt, DeviceDescription, DeviceGrant, EndKind, IdlePolicy, LedgerRow, MemberEnd,
     MemberPhase, Meter, Node, NodeCondition, OnDisconnect, Policy, PoolName, PoolOrder,
     RetryPolicy, Role, Run, RunId, RunOutcome, RunPhase, ScheduledPrice, StopReason, TagMode,
-    TenantName, Token, WorkloadSpec,
+    TenantName, WorkloadSpec,
 };
 use coordinator_core::policy::{Refusal, quotas};
 use coordinator_core::scheduler;
 use coordinator_core::state::{Preemption, State, run_ledger_rows};
 use platform_proto::http::{
     AttemptView, DeviceView, DisconnectSpec, GrantView, MemberView, NodeView, PolicyView,
-    PreemptedView, QuotaView, RunSpec, RunView, ScheduledPriceView, TagRule, TokenView,
+    PreemptedView, QuotaView, RunSpec, RunView, ScheduledPriceView, SignOnPolicy, TagRule,
 };
 use platform_proto::loader;
 use std::collections::{BTreeMap, BTreeSet};
@@ -550,8 +550,9 @@ pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
 }
 
 /// The policy as clients read it.
-pub fn policy_view(policy: &Policy) -> PolicyView {
+pub fn policy_view(policy: &Policy, sign_on: Option<SignOnPolicy>) -> PolicyView {
     PolicyView {
+        sign_on,
         version: policy.version,
         required_tags: policy
             .required_tags
@@ -602,6 +603,8 @@ pub fn policy_view(policy: &Policy) -> PolicyView {
         // Clients of earlier releases refuse what they do not know.
         package_indexes: Some(policy.package_indexes.clone()).filter(|bound| !bound.is_empty()),
         runs: Some(policy.runs.clone()).filter(|runs| !runs.is_default()),
+        time_zone: Some(policy.time_zone.name.clone()).filter(|name| !name.is_empty()),
+        finance: Some(policy.finance.clone()).filter(|finance| !finance.is_default()),
     }
 }
 
@@ -680,20 +683,12 @@ pub fn policy_from_http(view: PolicyView, before: &Policy) -> Result<Policy, Api
             .package_indexes
             .unwrap_or_else(|| before.package_indexes.clone()),
         runs: view.runs.unwrap_or_else(|| before.runs.clone()),
+        time_zone: match view.time_zone {
+            Some(name) => crate::calendar::look_up(&name)?,
+            None => before.time_zone.clone(),
+        },
+        finance: view.finance.unwrap_or_else(|| before.finance.clone()),
     })
-}
-
-/// A token as clients read it.
-pub fn token_view(token: &Token) -> TokenView {
-    TokenView {
-        id: token.id.clone(),
-        user: token.user.to_string(),
-        tenant: token.tenant.to_string(),
-        role: token.role.as_str().to_owned(),
-        created_us: token.created_us,
-        expires_us: token.expires_us,
-        revoked: token.revoked,
-    }
 }
 
 /// The devices of the pools in which a run may start, those of each make of nodes once: a submit must not
@@ -722,14 +717,17 @@ pub struct HourPrice {
 }
 
 /// What an hour of the whole run costs.
-pub fn price_per_hour(state: &State, spec: &WorkloadSpec) -> HourPrice {
+pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -> HourPrice {
+    let discount = state
+        .policy()
+        .discount_percent(state.tenants(), tenant, spec);
     let demand = state.policy().demand(spec);
     let (least, dearest) = devices_for(state, spec)
         .filter(|device| {
             demand.accepts(&device.model)
                 && demand.memory_on(device.memory_mib) <= demand.memory_given_out(device.memory_mib)
         })
-        .map(|device| state.policy().price_per_gpu_hour_micro(&device.model))
+        .map(|device| state.policy().charged_price_micro(&device.model, discount))
         .fold((u64::MAX, 0), |(least, dearest), price| {
             (price.min(least), price.max(dearest))
         });

@@ -4,6 +4,7 @@
 //! in `coordinator_core::policy`, changes in `State::apply`.
 
 mod adoption;
+mod adoption_report;
 mod agents;
 mod arrays;
 mod audit;
@@ -26,20 +27,25 @@ mod decisions;
 mod deployments;
 mod enter;
 mod error;
+mod finance;
+mod friction;
 mod history;
 mod idempotency;
 mod invitations;
 mod lines;
+mod logins;
 mod logs;
 mod media;
 mod missing;
 mod mlflow;
+mod notifications;
 mod off_platform;
 mod openapi;
 mod operations;
 mod outlook;
 mod pages;
 mod passing_on;
+mod people;
 mod pipelines;
 mod refusals;
 mod routes;
@@ -49,9 +55,12 @@ mod schedules;
 mod secrets;
 mod sessions;
 mod settings;
+mod sign_on;
 mod slow_bodies;
+mod support;
 #[cfg(test)]
 mod tests;
+mod tickets;
 mod tokens;
 mod tracking;
 mod unsent;
@@ -59,6 +68,7 @@ mod watch;
 
 mod nodes;
 
+pub use adoption_report::post_weekly;
 pub use blobs::LARGEST_BLOB_BYTES;
 pub use cluster::found;
 pub use convert_history::{array_from_http, run_from_http};
@@ -68,6 +78,7 @@ pub use openapi::reference as http_reference;
 pub use passing_on::PassingOn;
 pub use refusals::Refusals;
 pub use sessions::Codes;
+pub use tickets::Logins;
 
 use crate::blobs::Blobs;
 use crate::driver::DriverHandle;
@@ -75,6 +86,8 @@ use crate::member::Member;
 use crate::run_tokens::RunTokens;
 use crate::seal::Seal;
 use crate::sessions::Hub;
+use crate::sign_on::SignOnClient;
+use crate::token_uses::TokenUses;
 use crate::traffic::Traffic;
 use crate::visits::Visits;
 use auth::Identity;
@@ -126,6 +139,12 @@ pub struct Parts {
     pub refusals: Refusals,
     /// Codes that begin sessions of the console.
     pub codes: Codes,
+    /// The client of the sign-on provider.
+    pub sign_on: Arc<SignOnClient>,
+    /// Limits logins through the provider.
+    pub logins: Logins,
+    /// When tokens were last used.
+    pub token_uses: TokenUses,
     /// Lease granted to agents.
     pub lease: Duration,
     /// The process's metrics; absent when the process has no recorder.
@@ -187,6 +206,10 @@ pub fn router(app: App) -> Router {
         .merge(of_visits().into_router())
         .fallback(unknown_route)
         .layer(middleware::map_response(error::in_one_shape))
+        .layer(middleware::from_fn_with_state(
+            app.clone(),
+            friction::count_refusals,
+        ))
         .layer(middleware::from_fn_with_state(
             app.clone(),
             auth::authenticate,

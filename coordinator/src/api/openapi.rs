@@ -66,6 +66,15 @@ impl Types<'_> {
         self.schemas.subschema_for::<T>().to_value()
     }
 
+    /// Adds the response that sends a browser on.
+    pub(super) fn redirect(&mut self) {
+        self.respond(
+            "303",
+            "The browser goes on to the address in `Location`.",
+            Value::Null,
+        );
+    }
+
     fn respond(&mut self, status: &str, description: &str, content: Value) {
         let mut response = json!({"description": description});
         if !content.is_null() {
@@ -217,8 +226,12 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "version" => "Version of the model.",
         "change" => return ("What to do.", super::deployments::CHANGES.to_vec()),
         "schedule" => "Name of the schedule.",
+        "channel" => "Name of the channel.",
         "action" => return ("What to do.", super::schedules::ACTIONS.to_vec()),
         "node" => "Name of the node.",
+        "request" => "Number of the request for help.",
+        "event" => "Number of the event in the calendar.",
+        "user" => "Name of the user.",
         "tenant" => "Name of the tenant.",
         "exception" => {
             let all = Exception::ALL.map(Exception::as_str);
@@ -227,6 +240,7 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "secret" => "Name of the secret.",
         "pool" => "Name of the pool.",
         "budget" => "Name of the budget.",
+        "note" => "Number of the note.",
         "token" => "Id of the token, which is not its secret.",
         "decision" => "Id of the decision.",
         "coordinator" => "Id of the coordinator.",

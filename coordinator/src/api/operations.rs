@@ -1,14 +1,19 @@
 //! Every operation of the API. Users read the comments here in the API's description and in docs/reference/http.md:
 //! the first line is the summary.
 
+use super::friction;
 use super::routing::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User};
 use super::routing::{Describe, Operation, Routes, routes};
+use super::support::{buddies, calendar, help};
 use super::{
-    adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, health,
-    history, invitations, logs, nodes, openapi, passing_on, pipelines, prometheus, runs, schedules,
-    secrets, sessions, settings, tokens, tracking, watch,
+    adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, finance,
+    health, history, invitations, logins, logs, nodes, notifications, openapi, passing_on,
+    pipelines, prometheus, runs, schedules, secrets, sessions, settings, sign_on, tokens, tracking,
+    watch,
 };
+use super::{adoption_report, people};
 use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
+use platform_proto::http::SIGN_ON_CALLBACK;
 
 /// Operations of users, with a bearer token.
 pub fn with_token() -> Routes {
@@ -87,6 +92,31 @@ pub fn with_token() -> Routes {
         /// List alerts: models in production that drift or have lost accuracy, and schedules that have paused themselves
         list_alerts = GET "/v1/alerts", Anyone(Viewer) => schedules::alerts;
 
+        "Notifications":
+        /// List the caller's channels
+        /// Platform administrators also get those of the platform team.
+        list_channels = GET "/v1/notifications/channels", Anyone(Viewer) => notifications::list;
+        /// Show a channel
+        show_channel = GET "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::show;
+        /// Create or replace a channel
+        set_channel = PUT "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::set;
+        /// Remove a channel, with what it has not delivered
+        remove_channel = DELETE "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::remove;
+        /// Send a test message
+        /// It does not wait in the channel's queue, and is tried once.
+        test_channel = POST "/v1/notifications/channels/{channel}/test", Anyone(Viewer) => notifications::test;
+        /// Show the mail server and the allowed inner networks
+        show_notification_settings = GET "/v1/notifications/settings", Anyone(PlatformAdmin)
+            => notifications::settings;
+        /// Set the mail server
+        set_mail_server = PUT "/v1/notifications/mail-server", Anyone(PlatformAdmin)
+            => notifications::set_mail_server;
+        /// Remove the mail server
+        remove_mail_server = DELETE "/v1/notifications/mail-server", Anyone(PlatformAdmin)
+            => notifications::remove_mail_server;
+        /// Let webhooks reach an inner network, or forbid it again
+        allow_network = POST "/v1/notifications/networks", Anyone(PlatformAdmin) => notifications::allow_network;
+
         "Deployments":
         /// List deployments
         list_deployments = GET "/v1/deployments", Anyone(Viewer) => deployments::list;
@@ -111,8 +141,38 @@ pub fn with_token() -> Routes {
         /// Report costs
         /// The report covers the tenant of the caller. Administrators also see the tenants below theirs.
         report_cost = GET "/v1/cost", Anyone(Viewer) => cost::cost;
+        /// Download the costs of a month as a FOCUS 1.2 file
+        /// It covers the same tenants as the cost report. Only platform administrators get the rows of idle GPUs.
+        export_cost = GET "/v1/cost/export", Anyone(Viewer) => finance::export;
+        /// Report the costs of a month by cost centre
+        /// It covers the same tenants as the cost report. Only platform administrators see the shared cost.
+        report_chargeback = GET "/v1/cost/chargeback", Anyone(Viewer) => finance::chargeback;
+        /// List prices and discounts over time
+        list_prices = GET "/v1/prices", Anyone(Viewer) => finance::prices;
+        /// Show the time zone of costs, budgets and prices
+        show_time_zone = GET "/v1/time-zone", Anyone(Viewer) => finance::time_zone;
         /// Report how much GPU time is used by runs, and how much by other processes
         report_adoption = GET "/v1/adoption", Anyone(PlatformAdmin) => adoption::adoption;
+        /// Report the five figures of adoption for a week or a quarter
+        /// Only platform administrators get names of people, and the report of a quarter.
+        report_adoption_figures = GET "/v1/adoption/report", Anyone(Viewer) => adoption_report::report;
+        /// List the manual entries of the adoption report
+        list_adoption_notes = GET "/v1/adoption/notes", Anyone(PlatformAdmin) => people::notes;
+        /// Note deployments, experiments or requests for help that the platform cannot see
+        add_adoption_note = POST "/v1/adoption/notes", Anyone(PlatformAdmin) => people::add_note;
+        /// Remove a manual entry of the adoption report
+        remove_adoption_note = DELETE "/v1/adoption/notes/{note}", Anyone(PlatformAdmin) => people::remove_note;
+        /// List the engineers, imported or signed on
+        list_people = GET "/v1/people", Anyone(PlatformAdmin) => people::list;
+        /// Add engineers to the directory, or update them
+        /// The first import counts for past weeks too. Later ones take effect from now on.
+        import_people = POST "/v1/people", Anyone(PlatformAdmin) => people::import;
+        /// Show what the reports know about a person
+        show_person = GET "/v1/people/{user}", Anyone(PlatformAdmin) => people::show;
+        /// Stop counting a person as an engineer
+        remove_person = DELETE "/v1/people/{user}", Anyone(PlatformAdmin) => people::remove;
+        /// Show what the reports know about the caller
+        show_own_record = GET "/v1/whoami/record", Anyone(Viewer) => people::show_own;
         /// List budgets
         list_budgets = GET "/v1/budgets", Anyone(Viewer) => budgets::list;
         /// Create or replace a budget
@@ -169,6 +229,9 @@ pub fn with_token() -> Routes {
         show_policy = GET "/v1/policy", Anyone(Viewer) => settings::policy;
         /// Replace the policy
         set_policy = PUT "/v1/policy", Anyone(PlatformAdmin) => settings::set_policy;
+        /// Set the sign-on provider and the mapping of its groups, or turn sign-on off
+        /// The mapping applies at once to everybody who has signed on.
+        set_sign_on = PUT "/v1/policy/sign-on", Anyone(PlatformAdmin) => sign_on::set;
         /// Try a policy on past submissions
         test_policy = POST "/v1/policy/test", Anyone(PlatformAdmin) => settings::test_policy;
 
@@ -189,9 +252,55 @@ pub fn with_token() -> Routes {
         create_token = POST "/v1/tokens", Anyone(PlatformAdmin) => tokens::create_token;
         /// Revoke an access token
         revoke_token = DELETE "/v1/tokens/{token}", User => tokens::revoke_token;
+        /// List the people who have signed on through the provider
+        list_accounts = GET "/v1/accounts", Anyone(PlatformAdmin) => sign_on::accounts;
+        /// Assign a user name to a person of the provider
+        link_account = POST "/v1/accounts/link", Anyone(PlatformAdmin) => sign_on::link;
+        /// End the tokens of a person who has signed on
+        revoke_account = POST "/v1/accounts/revoke", Anyone(PlatformAdmin) => sign_on::revoke;
         /// Read the audit log
         /// Platform administrators see all entries, others their own.
         read_audit_log = GET "/v1/audit", Anyone(Viewer) => audit::page;
+
+        "Support":
+        /// Ask the platform team for help
+        /// The request keeps a copy of the run's explanation and of the end of its log. The caller must be allowed to see
+        /// the run.
+        ask_for_help = POST "/v1/help", Anyone(Viewer) => help::ask;
+        /// List open requests for help
+        /// Platform administrators see all requests, others their own.
+        list_help_requests = GET "/v1/help", Anyone(Viewer) => help::list;
+        /// Show a request for help
+        show_help_request = GET "/v1/help/{request}", User => help::show;
+        /// Close a request for help
+        close_help_request = POST "/v1/help/{request}/close", User => help::close;
+        /// List buddies and volunteers
+        /// Platform administrators see all, others only what concerns themselves.
+        list_buddies = GET "/v1/buddies", Anyone(Viewer) => buddies::list;
+        /// Give a user a buddy
+        set_buddy = PUT "/v1/buddies/{user}", Anyone(PlatformAdmin) => buddies::set;
+        /// Make a user a volunteer, who is given newcomers as their buddy
+        add_volunteer = PUT "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::volunteer;
+        /// Make a user stop being a volunteer and a buddy
+        remove_volunteer = DELETE "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::withdraw;
+        /// List the events of the platform team's calendar
+        list_calendar = GET "/v1/calendar", Anyone(Viewer) => calendar::list;
+        /// Add an event to the calendar
+        /// Its `start` may also be `now`.
+        add_calendar_event = POST "/v1/calendar", Anyone(PlatformAdmin) => calendar::add;
+        /// Remove an event from the calendar
+        /// The response lists the events that are left.
+        remove_calendar_event = DELETE "/v1/calendar/{event}", Anyone(PlatformAdmin) => calendar::remove;
+        /// Get the event to announce to the caller
+        /// For a week after a response with an event, the responses for that place have none.
+        take_calendar_notice = POST "/v1/calendar/notice", Anyone(Viewer) => calendar::notice;
+        /// Report what got in people's way, by cause
+        report_friction = GET "/v1/friction", Anyone(PlatformAdmin) => friction::report;
+        /// Count events of friction of the caller
+        /// The command line sends them. While counting is off they are dropped.
+        add_friction = POST "/v1/friction", Anyone(Viewer) => friction::add;
+        /// Switch the counting of friction on or off
+        switch_friction = PUT "/v1/friction/counting", Anyone(PlatformAdmin) => friction::switch;
 
         "Scheduler":
         /// List the newest decisions of the scheduler
@@ -291,6 +400,17 @@ pub fn with_certificate() -> Routes {
         begin_session = POST "/v1/session", Open => sessions::begin;
         /// End the session of the console
         end_session = DELETE "/v1/session", Open => sessions::end;
+        /// Ask whether people can sign on through a provider
+        show_sign_on = GET "/v1/sign-on", Open => logins::offer;
+        /// Send a browser to the provider, to begin a session of the console
+        start_sign_on = GET logins::START, Open => logins::start;
+        /// Receive a browser that comes back from the provider
+        return_from_sign_on = GET SIGN_ON_CALLBACK, Open => logins::callback;
+        /// Begin the login of a program, by a browser or a device code
+        /// With `port`, the browser comes to `http://127.0.0.1:PORT/sign-on` when the person has logged in.
+        begin_login = POST "/v1/sign-on/logins", Open => logins::begin;
+        /// Complete the login of a program, and get an access token
+        complete_login = POST "/v1/sign-on/tokens", Open => logins::complete;
 
         "Cluster":
         /// Read the certificate of the cluster's certificate authority

@@ -1,5 +1,5 @@
 //! What only a leader does: plan, tell agents, renew and expire leases, evict, export, let time pass,
-//! watch for devices that idle, start scheduled runs, let coordinators in and out.
+//! watch for devices that idle, start scheduled runs, deliver notifications, let coordinators in and out.
 //!
 //! Each is a loop of its own that reads the state, proposes, and holds nothing that another leader
 //! would miss.
@@ -14,25 +14,42 @@ mod idle;
 pub mod leases;
 mod measures;
 pub mod membership;
+mod notifications;
 mod planner;
+mod renewals;
 mod rollouts;
 mod rules;
 mod schedules;
 mod served;
+mod support;
 
 use crate::driver::DriverHandle;
+use crate::seal::Seal;
 use crate::sessions::Hub;
+use crate::sign_on::SignOnClient;
+use crate::token_uses::TokenUses;
 use crate::traffic::Traffic;
 use coordinator_core::model::LEADER;
 use coordinator_tracking::Tracking;
 use futures::FutureExt as _;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// A new leader asks so often whether it may begin.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(5);
+
+/// What the leader needs to look after access tokens, and to reach services outside the platform.
+pub struct Access {
+    /// Renews the tokens of people who have signed on.
+    pub sign_on: Arc<SignOnClient>,
+    /// Last uses that are not in the log yet.
+    pub token_uses: TokenUses,
+    /// Opens the addresses of channels.
+    pub seal: Seal,
+}
 
 /// Leads whenever this coordinator is the leader, until `shutdown`. Each term begins anew: nothing that
 /// an earlier one believed of agents holds.
@@ -41,6 +58,7 @@ pub async fn run(
     hub: Hub,
     tracking: Tracking,
     traffic: Traffic,
+    access: Access,
     lease: Duration,
     shutdown: CancellationToken,
 ) {
@@ -49,7 +67,7 @@ pub async fn run(
         let term = *led_term.borrow_and_update();
         if term.is_some() && leads(&driver).await {
             let ends = shutdown.child_token();
-            let mut loops = start(&driver, &hub, &tracking, &traffic, lease, &ends);
+            let mut loops = start(&driver, &hub, &tracking, &traffic, &access, lease, &ends);
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 _ = led_term.changed() => {}
@@ -83,6 +101,7 @@ fn start(
     hub: &Hub,
     tracking: &Tracking,
     traffic: &Traffic,
+    access: &Access,
     lease: Duration,
     shutdown: &CancellationToken,
 ) -> JoinSet<()> {
@@ -104,9 +123,23 @@ fn start(
     loops.spawn(until(shutdown.clone(), rules::run(driver.clone())));
     loops.spawn(until(
         shutdown.clone(),
+        renewals::run(driver.clone(), Arc::clone(&access.sign_on)),
+    ));
+    loops.spawn(until(
+        shutdown.clone(),
+        access.token_uses.clone().store(driver.clone()),
+    ));
+    loops.spawn(until(
+        shutdown.clone(),
         exporter::run(driver.clone(), tracking.clone()),
     ));
     loops.spawn(until(shutdown.clone(), clock::run(driver.clone())));
+    loops.spawn(until(shutdown.clone(), support::buddies(driver.clone())));
+    loops.spawn(until(
+        shutdown.clone(),
+        support::count(driver.clone(), tracking.clone()),
+    ));
+    loops.spawn(until(shutdown.clone(), support::expire(tracking.clone())));
     loops.spawn(until(shutdown.clone(), decisions::run(driver.clone())));
     loops.spawn(until(
         shutdown.clone(),
@@ -131,6 +164,10 @@ fn start(
     loops.spawn(until(
         shutdown.clone(),
         measures::run(driver.clone(), tracking.clone()),
+    ));
+    loops.spawn(until(
+        shutdown.clone(),
+        notifications::run(driver.clone(), access.seal.clone()),
     ));
     loops.spawn(until(shutdown.clone(), schedules::run(driver.clone())));
     loops.spawn(until(

@@ -1,6 +1,6 @@
 //! Settings of the platform: tenants, secrets, quotas, policy and tokens; and the cost report.
 
-use platform_spec::{RunPolicy, ServingPolicy};
+use platform_spec::{FinancePolicy, RunPolicy, ServingPolicy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -292,9 +292,20 @@ pub struct PolicyView {
     /// request: as before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package_indexes: Option<BTreeMap<String, String>>,
+    /// The sign-on provider and the mapping of its groups, if there is one. `PUT /v1/policy/sign-on` changes it; other
+    /// requests leave it out or repeat it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign_on: Option<super::SignOnPolicy>,
     /// Defaults of runs. Absent in a request: as before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunPolicy>,
+    /// Time zone of days and months for costs, budgets and prices, such as `Europe/Berlin`. Absent in a response: UTC.
+    /// Absent in a request: as before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// Discounts, cost centres and shared cost. Absent in a request: as before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finance: Option<FinancePolicy>,
 }
 
 /// Request to try a policy on past submissions. Nothing is changed.
@@ -390,13 +401,14 @@ pub struct TagRule {
 /// Costs of a period, grouped by a key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CostReport {
-    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run` or the key of a cost tag.
+    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run`, `month`, `day` or the key of a
+    /// cost tag.
     pub by: String,
     /// Start of the period.
     pub since_us: u64,
     /// End of the period.
     pub until_us: u64,
-    /// Groups, highest cost first.
+    /// Groups, highest cost first. Months and days are in order of time.
     pub rows: Vec<CostRow>,
     /// Sum of all groups.
     pub total: CostRow,
@@ -420,6 +432,9 @@ pub struct CostRow {
     pub gpu_us: u64,
     /// Cost in millionths of the currency.
     pub cost_micro: u64,
+    /// The same cost in the currency, as an exact decimal: `12.500000`.
+    #[serde(default)]
+    pub cost: String,
 }
 
 /// Costs at one price of one GPU model.
@@ -499,6 +514,13 @@ pub struct TokenView {
     pub expires_us: Option<u64>,
     /// Whether it was revoked.
     pub revoked: bool,
+    /// Who is responsible for it: the user who created it, as `USER@TENANT`. Absent for tokens from a sign-on, which
+    /// belong to their user, and for those of the platform itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// When it was last used. After a restart of the coordinator it can be up to an hour too early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_used_us: Option<u64>,
 }
 
 /// Access tokens that the caller may see.

@@ -53,6 +53,11 @@ pub enum Event {
         /// The pipeline's run.
         pipeline: RunId,
     },
+    /// Buddies, the calendar or a request for help have changed.
+    SupportChanged {
+        /// Number of the calendar entry or request; 0 for other changes.
+        number: u64,
+    },
     /// A schedule was changed or triggered.
     ScheduleChanged,
     /// A channel of notifications, its queue or their settings changed.
@@ -146,6 +151,11 @@ pub enum Event {
         model: ModelName,
         /// The number.
         version: u64,
+    },
+    /// A note for the adoption report has its number.
+    NoteAdded {
+        /// The number.
+        number: u64,
     },
     /// Outbox records were dropped.
     OutboxAcknowledged {

@@ -17,6 +17,7 @@ mod deployments;
 mod disconnects;
 mod earlier_audit;
 mod event;
+mod finance;
 mod first_node;
 mod frame;
 mod health;
@@ -43,6 +44,7 @@ mod runs;
 mod schedules;
 mod secrets;
 mod settings;
+mod sign_on;
 mod supposed;
 mod tenants;
 mod timers;
@@ -77,9 +79,9 @@ pub use secrets::{GivenSecrets, MOST_SECRETS_OF_A_RUN};
 pub use tenants::LineUse;
 
 use crate::model::{
-    Array, ArrayId, BoundAgent, Cluster, Deployment, Epoch, ModelName, Node, NodeName,
-    OutboxRecord, Policy, Pool, PoolName, Run, RunId, Tenant, TenantName, TenantTree, Token,
-    without_tenant,
+    Array, ArrayId, BoundAgent, Cluster, Deployment, Epoch, FinanceHistory, ModelName, Node,
+    NodeName, OutboxRecord, Policy, Pool, PoolName, Roster, Run, RunId, Tenant, TenantName,
+    TenantTree, Token, without_tenant,
 };
 use crate::policy::{Refusal, RefusalKind, Surroundings};
 use index::Derived;
@@ -117,6 +119,8 @@ pub struct State {
     live: BTreeSet<RunId>,
     #[serde(default)]
     budgets: Budgets,
+    #[serde(default, skip_serializing_if = "FinanceHistory::is_empty")]
+    finance_history: FinanceHistory,
     /// How long ended runs took, by which the duration of others is estimated.
     #[serde(default, skip_serializing_if = "RunHistory::is_empty")]
     history: RunHistory,
@@ -127,12 +131,20 @@ pub struct State {
     arrays: BTreeMap<ArrayId, Array>,
     #[serde(default, skip_serializing_if = "Pipelines::is_empty")]
     pipelines: Pipelines,
+    #[serde(default, skip_serializing_if = "commands::Support::is_empty")]
+    support: commands::Support,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     schedules: schedules::Schedules,
     #[serde(default, skip_serializing_if = "Notifications::is_empty")]
     notifications: Notifications,
     /// Tokens by the hash of their secret.
     tokens: BTreeMap<String, Token>,
+    /// When each token was last used, by its id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    token_uses: BTreeMap<String, u64>,
+    /// The sign-on provider, and the people who have signed on.
+    #[serde(default, skip_serializing_if = "sign_on::Directory::is_empty")]
+    directory: sign_on::Directory,
     /// Sealed secrets of tenants.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     secrets: secrets::Secrets,
@@ -150,6 +162,9 @@ pub struct State {
     /// Log index at which the routes of served models last changed.
     #[serde(default, skip_serializing_if = "is_zero")]
     routes_index: u64,
+    /// Engineers and notes for the adoption report.
+    #[serde(default, skip_serializing_if = "Roster::is_empty")]
+    roster: Roster,
     /// Records that the tracking store has not acknowledged yet, oldest first.
     outbox: VecDeque<OutboxRecord>,
     /// Number of the newest outbox record.
@@ -187,19 +202,24 @@ impl Default for State {
             runs: BTreeMap::new(),
             live: BTreeSet::new(),
             budgets: Budgets::default(),
+            finance_history: FinanceHistory::default(),
             history: RunHistory::default(),
             recent: BTreeMap::new(),
             arrays: BTreeMap::new(),
             pipelines: Pipelines::default(),
+            support: commands::Support::default(),
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
+            token_uses: BTreeMap::new(),
+            directory: sign_on::Directory::default(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),
             deployments: BTreeMap::new(),
             models: BTreeMap::new(),
             routes_index: 0,
+            roster: Roster::default(),
             outbox: VecDeque::new(),
             outbox_sequence: 0,
             audit_sequence: 0,
@@ -263,6 +283,7 @@ impl State {
                 self.follow_pipelines(&mut events);
                 self.follow_runs(&mut events);
                 self.notify_of_ends(&events);
+                self.follow_finance(&events);
                 if events.iter().any(Event::is_change) {
                     let detail = record.map_or_else(
                         || earlier_audit::detail(command),
@@ -390,19 +411,24 @@ impl State {
             nodes: self.nodes.clone(),
             live: self.live.clone(),
             budgets: self.budgets.clone(),
+            finance_history: FinanceHistory::default(),
             derived: self.derived.clone(),
             history: RunHistory::default(),
             recent: self.recent.clone(),
             arrays: self.arrays.clone(),
             pipelines: Pipelines::default(),
+            support: commands::Support::default(),
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
+            token_uses: BTreeMap::new(),
+            directory: sign_on::Directory::default(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),
             deployments: self.deployments.clone(),
             models: BTreeMap::new(),
+            roster: Roster::default(),
             audit_head: self.audit_head.clone(),
             ..*self
         }

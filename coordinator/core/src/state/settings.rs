@@ -77,12 +77,16 @@ impl State {
     pub(super) fn set_policy(&mut self, policy: &Policy) -> Outcome {
         let scheduled_prices = self.check_policy(policy)?;
         self.pace_recent(policy.fair_share_half_life_ms);
+        let is_new_calendar = self.policy.time_zone != policy.time_zone;
         self.policy = Policy {
             version: self.policy.version + 1,
             scheduled_prices,
             ..policy.clone()
         };
         self.charge_live_grants(self.time_us);
+        if is_new_calendar {
+            self.recount_budgets(|_| true);
+        }
         self.recount_memory();
         Ok(vec![Event::SettingsChanged])
     }
@@ -174,6 +178,7 @@ impl State {
         })?;
         check_idle_policy(&policy.idle)?;
         policy::priorities::check_classes(policy, &self.tenants)?;
+        policy::finance::check(policy, &self.tenants)?;
         policy::serving::check_policy(&policy.serving)?;
         if let Some(image) = &policy.default_image {
             policy::check_image(image)?;
@@ -208,6 +213,7 @@ impl State {
 
     pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> Outcome {
         self.surroundings(&token.tenant)?;
+        self.check_token_of_account(token)?;
         if self.tokens.contains_key(hash) || self.tokens.values().any(|known| known.id == token.id)
         {
             return Err(Refusal::new(
@@ -242,6 +248,11 @@ impl State {
         };
         let is_taken =
             |known: &Token| known.user == token.user && known.tenant == invitation.tenant;
+        if self.directory.has_name(&token.user) {
+            let taken = format!("{} signs on through the provider", token.user);
+            return Err(Refusal::new(RefusalKind::Conflict, taken)
+                .hint("choose another name with --user; if it is you: platform login"));
+        }
         if self.tokens.values().any(is_taken) {
             let taken = format!("{} has a user {} already", invitation.tenant, token.user);
             return Err(Refusal::new(RefusalKind::Conflict, taken).hint(

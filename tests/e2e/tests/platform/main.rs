@@ -1,6 +1,7 @@
 //! Every end-to-end test, in one binary so that it links once. Real processes, the real binary; each
 //! test has a platform of its own in a folder of its own.
 
+mod adoption;
 mod apart;
 mod arrays;
 mod audit;
@@ -17,6 +18,7 @@ mod explain;
 mod fair_share;
 mod faults;
 mod fencing;
+mod finance;
 mod frameworks;
 mod gang_networks;
 mod gangs;
@@ -32,6 +34,7 @@ mod mlflow;
 mod models;
 mod newest_engine;
 mod notebook;
+mod notifications;
 mod ordering;
 mod pages;
 mod pipelines;
@@ -47,6 +50,8 @@ mod sdk;
 mod secrets;
 mod services;
 mod sharing;
+mod sign_on;
+mod support;
 mod templates;
 mod topology;
 mod upgrade;

@@ -15,10 +15,13 @@ mod pipelines;
 mod plans;
 mod record;
 mod reports;
+mod roster;
 mod runs;
 mod schedules;
 mod settings;
+mod sign_on;
 mod starts;
+mod support;
 mod tenants;
 
 pub use arrays::*;
@@ -32,10 +35,13 @@ pub use pipelines::*;
 pub use plans::*;
 pub use record::Record;
 pub use reports::*;
+pub use roster::*;
 pub use runs::*;
 pub use schedules::*;
 pub use settings::*;
+pub use sign_on::*;
 pub use starts::*;
+pub use support::*;
 pub use tenants::*;
 
 use super::{Event, Outcome, State};
@@ -99,6 +105,7 @@ macro_rules! commands {
             #[allow(unreachable_patterns, reason = "the first arms tell more than the list does")]
             pub fn action(&self) -> &'static str {
                 match self {
+                    Self::ChangeSupport(command) => command.action(),
                     Self::SetException(SetException { reason: None, .. }) => "tenant.disallow",
                     Self::ChangeSchedule(command) => command.action(),
                     $(Self::$name(_) => $action,)*
@@ -154,6 +161,7 @@ commands! {
     SetPolicy(SetPolicy) = "policy.set",
     SetBudget(SetBudget) = "budget.set",
     RemoveBudget(RemoveBudget) = "budget.remove",
+    ChangeSupport(ChangeSupport) = "support.change",
     CreateTenant(CreateTenant) = "tenant.create",
     SetTenant(SetTenant) = "tenant.set",
     SetException(SetException) = "tenant.allow",
@@ -164,6 +172,12 @@ commands! {
     RevokeToken(RevokeToken) = "token.revoke",
     AcceptInvitation(AcceptInvitation) = "invitation.accept",
     NoteLogin(NoteLogin) = "user.login",
+    NoteTokenUses(NoteTokenUses) = "token.use",
+    SetSignOn(SetSignOn) = "sign-on.set",
+    SignOn(SignOn) = "sign-on.login",
+    RenewAccount(RenewAccount) = "sign-on.renew",
+    EndAccess(EndAccess) = "sign-on.end",
+    LinkAccount(LinkAccount) = "sign-on.link",
     FoundCluster(FoundCluster) = "cluster.found",
     CreateJoinToken(CreateJoinToken) = "cluster.token",
     Join(Join) = "cluster.join",
@@ -187,6 +201,10 @@ commands! {
     StopServing(StopServing) = "deployment.stop",
     KeepTraffic(KeepTraffic) = "traffic.keep",
     KeepOffPlatform(KeepOffPlatform) = "off-platform.keep",
+    ImportPeople(ImportPeople) = "people.import",
+    RemovePerson(RemovePerson) = "people.remove",
+    AddNote(AddNote) = "adoption.note",
+    RemoveNote(RemoveNote) = "adoption.remove-note",
     AcknowledgeOutbox(AcknowledgeOutbox) = "outbox.acknowledge",
 }
 

@@ -1,0 +1,124 @@
+//! One event of friction, and how many of a user's events are kept.
+
+use super::FrictionCause;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How long an event is kept: a quarter can be compared with the one before.
+pub const KEPT_US: u64 = 190 * 86_400 * 1_000_000;
+/// Most events that are kept of one user.
+pub const MOST_PER_USER: usize = 500;
+
+/// One time that something got in a user's way.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FrictionEvent {
+    /// When it happened.
+    pub at_us: u64,
+    /// Name of the command without its arguments, such as `platform runs list`, or the route, such as `POST /v1/runs`.
+    pub command: String,
+    /// What got in the way.
+    pub cause: FrictionCause,
+}
+
+/// Events of one user.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FrictionBatch {
+    /// The events, at most 500.
+    pub events: Vec<FrictionEvent>,
+}
+
+impl FrictionEvent {
+    /// Whether its command has the form of a command's name. Flags, paths and sentences do not.
+    pub fn names_a_command(&self) -> bool {
+        let is_word = |word: &str| {
+            word.starts_with(|letter: char| letter.is_ascii_lowercase())
+                && word.len() <= 20
+                && word
+                    .bytes()
+                    .all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+        };
+        let words: Vec<&str> = self.command.split(' ').collect();
+        words[0] == "platform" && words.len() <= 4 && words.into_iter().all(is_word)
+    }
+}
+
+/// A user's events after new ones have come, oldest first. An event that comes twice counts once.
+pub fn merge(
+    mut kept: Vec<FrictionEvent>,
+    new: Vec<FrictionEvent>,
+    now_us: u64,
+) -> Vec<FrictionEvent> {
+    kept.extend(new);
+    kept.retain(|event| event.at_us.saturating_add(KEPT_US) > now_us);
+    kept.sort();
+    kept.dedup();
+    let mut counts = BTreeMap::<FrictionCause, usize>::new();
+    for event in &kept {
+        *counts.entry(event.cause).or_default() += 1;
+    }
+    // The most frequent cause loses its oldest events, so that a script in a loop does not displace the others.
+    while kept.len() > MOST_PER_USER
+        && let Some((cause, count)) = counts.iter_mut().max_by_key(|(_, count)| **count)
+        && let Some(oldest) = kept.iter().position(|event| event.cause == *cause)
+    {
+        *count -= 1;
+        kept.remove(oldest);
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(at_us: u64, cause: FrictionCause) -> FrictionEvent {
+        FrictionEvent {
+            at_us,
+            command: "platform run".to_owned(),
+            cause,
+        }
+    }
+
+    #[test]
+    fn events_count_once_and_expire() {
+        let [old, new] = [1, 2].map(|at_us| event(at_us, FrictionCause::Quota));
+        let both = merge(vec![new.clone()], vec![old.clone(), new.clone()], KEPT_US);
+        assert_eq!(both, [old, new.clone()]);
+        assert_eq!(merge(both, Vec::new(), KEPT_US + 1), [new]);
+    }
+
+    #[test]
+    fn a_script_in_a_loop_displaces_only_its_own_events() {
+        let rare = event(0, FrictionCause::TeamTag);
+        let flood = (1..=900).map(|at_us| event(at_us, FrictionCause::NotFound));
+        let kept = merge(vec![rare.clone()], flood.collect(), 1_000);
+        assert_eq!(
+            (kept.len(), &kept[0], kept[1].at_us),
+            (MOST_PER_USER, &rare, 402)
+        );
+    }
+
+    #[test]
+    fn only_the_name_of_a_command_is_accepted() {
+        for (command, is_name) in [
+            ("platform", true),
+            ("platform cluster snapshot save", true),
+            ("platform port-forward", true),
+            ("platform run train.py", false),
+            ("platform run --json", false),
+            ("platform help how do i", false),
+            ("platform ", false),
+            ("run", false),
+            ("", false),
+        ] {
+            let event = FrictionEvent {
+                command: command.to_owned(),
+                ..event(0, FrictionCause::Other)
+            };
+            assert_eq!(event.names_a_command(), is_name, "{command:?}");
+        }
+    }
+}
