@@ -22,15 +22,6 @@ class Unanswered(PlatformError):
     """The platform cannot be reached."""
 
 
-class Refusal(PlatformError):
-    """The platform has said no."""
-
-    def __init__(self, refused: _http.Refused) -> None:
-        allowed = refused.body.get("allowed")
-        super().__init__(refused.message + (f"; allowed: {allowed}" if allowed else ""))
-        self.status = refused.status
-
-
 class Asking:
     """One connection for several questions, in a `with` block."""
 
@@ -66,7 +57,8 @@ class Asking:
     def _told(self, error: Exception) -> PlatformError:
         if not isinstance(error, _http.Refused):
             return Unanswered(f"no answer from the platform at {self._server.url}: {error}")
-        return Refusal(error)
+        allowed = error.body.get("allowed")
+        return PlatformError(error.message + (f"; allowed: {allowed}" if allowed else ""))
 
 
 def _client(server: Server) -> _http.Client:

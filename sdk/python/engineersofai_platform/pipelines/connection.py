@@ -11,7 +11,6 @@ import threading
 import time
 
 from .. import _http, _settings
-from .._asking import Refusal
 from .._errors import PlatformError, say
 from .._files import sha256_of
 from .results import StoredResult
@@ -27,6 +26,15 @@ if TYPE_CHECKING:
 # A coordinator that is away for longer has let the run's lease end anyway; this bounds a store that stays down.
 PATIENCE_SECONDS = 3600.0
 FIRST_PAUSE_SECONDS, LONGEST_PAUSE_SECONDS = 0.1, 5.0
+
+
+class Refusal(PlatformError):
+    """The platform has said no."""
+
+    def __init__(self, refused: _http.Refused) -> None:
+        allowed = refused.body.get("allowed")
+        super().__init__(refused.message + (f"; allowed: {allowed}" if allowed else ""))
+        self.status = refused.status
 
 
 class Connection:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import time
 
-from .._asking import Refusal
 from .._deployments import LOOK_SECONDS, Deployment, not_released
 from .._errors import say
 from .._http import quoted
-from .connection import Connection
+from .connection import Connection, Refusal
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -6,11 +6,10 @@ import collections
 import time
 
 from .. import _process
-from .._asking import Refusal
 from .._errors import PlatformError, say
 from .._starting import training_run
 from . import code, deploying, fingerprints, saving, script
-from .connection import Connection
+from .connection import Connection, Refusal
 from .requests import Requests
 from .results import Result, StepFailed, class_named, failure
 
