@@ -4,7 +4,6 @@
 use crate::lines::{Line, Lines};
 use crate::under_way::UnderWay;
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -12,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Requests up to this size are read whole before a replica is asked. Most predictions are far smaller, and
 /// ten thousand callers at once cost 640 MiB at worst.
@@ -75,13 +75,10 @@ impl Sent {
         // Chunks are put together only where there are several.
         let mut joined = BytesMut::new();
         while told_bytes <= KEPT_BYTES && (begun.len().max(joined.len()) as u64) <= KEPT_BYTES {
-            if incoming.is_end_stream() {
-                return Ok(Self::Whole(whole(begun, joined)));
-            }
-            let Some(frame) = incoming.frame().await else {
+            let Some(frame) = poll_fn(|context| next_frame(&mut incoming, context)).await else {
                 return Ok(Self::Whole(whole(begun, joined)));
             };
-            let Ok(chunk) = frame.map_err(|_| BodyError::BrokeOff)?.into_data() else {
+            let Ok(chunk) = frame?.into_data() else {
                 continue;
             };
             if begun.is_empty() {
@@ -121,6 +118,23 @@ impl Sent {
     }
 }
 
+/// The next frame of a caller's body.
+fn next_frame(
+    body: &mut Incoming,
+    context: &mut Context<'_>,
+) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    // hyper takes an HTTP/2 stream that is reset with NO_ERROR for a complete body. Sent on with its declared length, it
+    // would make the replica read the next request as the rest.
+    let is_incomplete = body.size_hint().lower() > 0;
+    if !is_incomplete && body.is_end_stream() {
+        return Poll::Ready(None);
+    }
+    Poll::Ready(match ready!(Pin::new(body).poll_frame(context)) {
+        None if is_incomplete => Some(Err(BodyError::BrokeOff)),
+        frame => frame.map(|frame| frame.map_err(|_| BodyError::BrokeOff)),
+    })
+}
+
 fn whole(begun: Bytes, joined: BytesMut) -> Bytes {
     match joined.is_empty() {
         true => begun,
@@ -144,8 +158,7 @@ impl Body for Sent {
         if let Some(begun) = streamed.begun.take() {
             return Poll::Ready(Some(Ok(Frame::data(begun))));
         }
-        let frame = ready!(Pin::new(&mut streamed.rest).poll_frame(context));
-        let frame = frame.transpose().map_err(|_| BodyError::BrokeOff)?;
+        let frame = ready!(next_frame(&mut streamed.rest, context)).transpose()?;
         let bytes = frame
             .as_ref()
             .and_then(Frame::data_ref)
@@ -199,6 +212,8 @@ pub struct Passed {
     under_way: Option<UnderWay>,
     /// A replica that says nothing for so long in the middle of an answer has broken off.
     silence: Duration,
+    /// Counts the request as in progress.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 /// The replica broke off in the middle of its answer.
@@ -226,6 +241,7 @@ impl Answer {
             line: Some(line),
             under_way: Some(under_way),
             silence,
+            permit: None,
         };
         let first = poll_fn(|context| Poll::Ready(passed.next(context))).await;
         match first {
@@ -246,6 +262,13 @@ impl Answer {
             }
         }
         Ok(Self::Passed(Box::new(passed)))
+    }
+
+    /// Keeps the request's permit for as long as the answer occupies a replica.
+    pub fn hold(&mut self, permit: OwnedSemaphorePermit) {
+        if let Self::Passed(passed) = self {
+            passed.permit = Some(permit);
+        }
     }
 }
 
@@ -278,6 +301,7 @@ impl Passed {
             self.lines.keep(line);
         }
         self.under_way = None;
+        self.permit = None;
     }
 }
 

@@ -1,39 +1,20 @@
 //! The port: who comes in, by TLS or on this machine, and how everybody leaves when the gateway does.
 
-use crate::bodies::{Answer, BrokenOff};
+use crate::connection::Connection;
 use crate::core::Origin;
-use crate::proxy;
 use crate::shared::Shared;
-use bytes::Bytes;
 use http::HeaderValue;
-use hyper::Request;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::rt::{Read, Write};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use platform_transport::{Stranger, Strangers};
-use std::convert::Infallible;
-use std::future::poll_fn;
+use platform_transport::Strangers;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// A connection on which no request begins and no answer moves for so long is closed: whoever keeps it asks
-/// too seldom, sends a head without an end, or does not read.
-const QUIET_FOR: Duration = Duration::from_secs(60);
-/// Headers with the request's first line. Cookies and tokens of a company's own proxies fit.
-const LARGEST_HEAD_BYTES: usize = 32 * 1024;
-const MOST_HEADERS: usize = 100;
 /// What was sent before the door closed is still read.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 /// Files that are no connection of a caller or its replica.
@@ -51,7 +32,7 @@ pub async fn serve(
     stops: CancellationToken,
 ) {
     let mut room = Room {
-        most_connections: most_connections(),
+        most_connections: most_connections() as usize,
         strangers: Strangers::of_this_process(),
         tls,
         shared: Arc::clone(&shared),
@@ -66,7 +47,6 @@ pub async fn serve(
     let _ = timeout(Duration::ZERO, room.accept(&listener)).await;
     drop(listener);
     let _ = timeout(LAST_WORDS, room.empty()).await;
-    shared.close();
     room.closes.cancel();
     if timeout(shared.config.stop_within, room.empty())
         .await
@@ -78,15 +58,17 @@ pub async fn serve(
         );
         room.connections.shutdown().await;
     }
+    // Requests by HTTP/2 have tasks of their own, which end just after their connection.
+    shared.until_no_requests().await;
 }
 
 /// How many callers can be served at once: each may need a line to a replica, and without one the replica
 /// would be blamed.
-fn most_connections() -> usize {
+pub fn most_connections() -> u32 {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let files = files.current.unwrap_or(u64::MAX);
     let most = (files.saturating_sub(OTHER_FILES) / 2).clamp(1, MOST_CONNECTIONS);
-    usize::try_from(most).unwrap_or(usize::MAX)
+    u32::try_from(most).unwrap_or(u32::MAX)
 }
 
 struct Room {
@@ -126,32 +108,14 @@ impl Room {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "no TCP_NODELAY");
         }
-        let (shared, closes) = (Arc::clone(&self.shared), self.closes.clone());
         let scheme = HeaderValue::from_static(if self.tls.is_some() { "https" } else { "http" });
         let address = HeaderValue::try_from(address.ip().to_canonical().to_string());
         let address = address.unwrap_or(HeaderValue::from_static("unknown"));
         let origin = Origin { address, scheme };
-        let standing = self.strangers.admit();
-        let tls = self.tls.clone();
-        self.connections.spawn(async move {
-            // Also in the midst of a handshake, of a request's head, or between two requests.
-            let leaves = Arc::clone(&standing).has_to_leave();
-            let conversation = async {
-                let Some(tls) = tls else {
-                    return converse(TokioIo::new(stream), origin, shared, standing, closes).await;
-                };
-                match tls.accept(stream).await {
-                    Ok(stream) => {
-                        converse(TokioIo::new(stream), origin, shared, standing, closes).await;
-                    }
-                    Err(error) => tracing::debug!(%error, "no handshake"),
-                }
-            };
-            tokio::select! {
-                () = conversation => {}
-                () = leaves => tracing::debug!("a caller did not say in time who they are"),
-            }
-        });
+        let (shared, stranger) = (Arc::clone(&self.shared), self.strangers.admit());
+        let connection = Connection::new(shared, origin, stranger, &self.closes);
+        self.connections
+            .spawn(connection.serve(stream, self.tls.clone()));
     }
 }
 
@@ -162,111 +126,4 @@ fn is_of_the_caller(error: &io::Error) -> bool {
             | io::ErrorKind::ConnectionReset
             | io::ErrorKind::ConnectionRefused
     )
-}
-
-/// Answers the requests of one connection, one after the other.
-async fn converse<S>(
-    stream: S,
-    origin: Origin,
-    shared: Arc<Shared>,
-    standing: Arc<Stranger>,
-    closes: CancellationToken,
-) where
-    S: Read + Write + Unpin + Send + 'static,
-{
-    let pulse = Arc::new(Pulse::default());
-    let service = service_fn(|mut request: Request<Incoming>| async {
-        pulse.waits(true);
-        if !standing.is_known() {
-            request.extensions_mut().insert(Arc::clone(&standing));
-        }
-        let answer = proxy::answer(&shared, &origin, request).await;
-        pulse.waits(false);
-        let pulse = Arc::clone(&pulse);
-        Ok::<_, Infallible>(answer.map(|answer| Leaving { answer, pulse }))
-    });
-    let connection = http1::Builder::new()
-        .header_read_timeout(None)
-        .max_header_size(LARGEST_HEAD_BYTES)
-        .max_headers(MOST_HEADERS)
-        .serve_connection(stream, service);
-    let (mut connection, mut closes) = (pin!(connection), pin!(closes.cancelled()));
-    // One clock for the whole connection: one for each request would cost more than what it watches over.
-    let mut looks = pin!(sleep(QUIET_FOR));
-    let (mut is_told, mut beats) = (false, pulse.beats());
-    poll_fn(|context| {
-        // The first look leaves word whom to wake; later ones cost nothing.
-        if !std::mem::replace(&mut is_told, true) {
-            let _ = closes.as_mut().poll(context);
-        }
-        if shared.closes() {
-            connection.as_mut().graceful_shutdown();
-        }
-        if let Poll::Ready(ended) = connection.as_mut().poll(context) {
-            if let Err(error) = ended {
-                tracing::debug!(%error, "a connection broke");
-            }
-            return Poll::Ready(());
-        }
-        while looks.as_mut().poll(context).is_ready() {
-            let now = pulse.beats();
-            if now == beats {
-                return Poll::Ready(());
-            }
-            beats = now;
-            looks.as_mut().reset(Instant::now() + QUIET_FOR);
-        }
-        Poll::Pending
-    })
-    .await;
-}
-
-/// Whether anything moves on a connection, or is waited for on our side of it.
-#[derive(Default)]
-struct Pulse {
-    beats: AtomicU64,
-    waits: AtomicBool,
-}
-
-impl Pulse {
-    fn waits(&self, waits: bool) {
-        self.waits.store(waits, Ordering::Relaxed);
-        self.beats.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Never the same twice while a replica is waited for.
-    fn beats(&self) -> u64 {
-        match self.waits.load(Ordering::Relaxed) {
-            true => self.beats.fetch_add(1, Ordering::Relaxed) + 1,
-            false => self.beats.load(Ordering::Relaxed),
-        }
-    }
-}
-
-/// An answer on its way to the caller, who may be too slow for it.
-struct Leaving {
-    answer: Answer,
-    pulse: Arc<Pulse>,
-}
-
-impl Body for Leaving {
-    type Data = Bytes;
-    type Error = BrokenOff;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
-        let next = Pin::new(&mut self.answer).poll_frame(context);
-        self.pulse.waits(next.is_pending());
-        next
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.answer.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.answer.size_hint()
-    }
 }

@@ -28,6 +28,9 @@ pub async fn identify(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Arc<C
         }
         Known::Refused => Err(Refusal::unauthenticated(true)),
         Known::Unknown => {
+            let Ok(_place) = shared.unidentified.try_acquire() else {
+                return Err(Refusal::full(shared.config.most_requests));
+            };
             let Ok(_room) = shared.asking.acquire().await else {
                 return Err(Refusal::unknown_caller());
             };

@@ -4,21 +4,26 @@
 //! Replicas are where the coordinator's newest table says; while it is away, the last one holds. [`core`]
 //! decides, and knows neither time nor sockets; the rest moves bytes.
 //!
-//! Deliberately lacks HTTP/2 and upgrades: a prediction is one request and one answer.
+//! Callers speak HTTP/1.1, or HTTP/2 if they ask for it in the TLS handshake. Replicas always get HTTP/1.1.
+//!
+//! Deliberately lacks upgrades and HTTP/2 without TLS: a prediction is one request and one answer.
 
 mod bodies;
 mod certificate;
+mod connection;
 mod coordinator;
 pub mod core;
 mod door;
 mod identifying;
 mod lines;
 mod meters;
+mod outgoing;
 mod proxy;
 mod refusals;
 mod shared;
 mod trials;
 mod under_way;
+mod wakeups;
 
 use crate::coordinator::Coordinator;
 use crate::shared::Shared;
@@ -29,7 +34,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 /// How a gateway runs.
@@ -51,6 +55,11 @@ pub struct GatewayConfig {
     pub requests_per_second: Option<NonZeroU32>,
     /// Largest body of a request.
     pub largest_body_bytes: u64,
+    /// Requests in progress at once; more are refused. By default as many as there can be connections, which only
+    /// HTTP/2 can exceed.
+    pub most_requests: u32,
+    /// A connection is closed when its caller has neither sent a request nor read an answer for so long.
+    pub quiet_for: Duration,
     /// A replica that says nothing for so long has failed.
     pub answer_within: Duration,
     /// How long to serve on after the stop signal, for whoever chooses gateways by `GET /healthz` to notice.
@@ -71,6 +80,8 @@ impl GatewayConfig {
             certificate: None,
             requests_per_second: None,
             largest_body_bytes: 64 << 20,
+            most_requests: door::most_connections(),
+            quiet_for: Duration::from_secs(60),
             answer_within: Duration::from_secs(60),
             linger: Duration::ZERO,
             stop_within: Duration::from_secs(30),
@@ -146,9 +157,7 @@ pub async fn start(
     check_address(address, config.certificate.is_some())?;
     let certificate = config.certificate.as_ref();
     let tls = certificate.map(platform_transport::public_server_config);
-    let tls = tls
-        .transpose()?
-        .map(|config| TlsAcceptor::from(Arc::new(config)));
+    let tls = tls.transpose()?.map(connection::acceptor);
     let coordinator = Coordinator::new(&config)?;
     let listen = |source| GatewayError::Listen { address, source };
     let listener = TcpListener::bind(address).await.map_err(listen)?;

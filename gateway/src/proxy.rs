@@ -2,8 +2,8 @@
 
 use crate::bodies::{Answer, Sent};
 use crate::core::{
-    Asked, Failure, NoWay, Origin, REQUEST_ID, Ticket, Tried, Way, may_be_repeated, request_id,
-    to_caller, to_replica,
+    Asked, Failure, NoWay, Origin, REQUEST_ID, Ticket, Tried, Way, from_http2, may_be_repeated,
+    request_id, to_caller, to_replica,
 };
 use crate::identifying::identify;
 use crate::lines::{Answered, Lines, Unanswered};
@@ -14,7 +14,7 @@ use crate::under_way::UnderWay;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 use hyper::body::Incoming;
 use platform_transport::Stranger;
 use std::pin::pin;
@@ -31,26 +31,34 @@ const HELD_FOR: Duration = Duration::from_secs(5);
 const HELD_WHILE_IT_WAKES: Duration = Duration::from_secs(60);
 /// Replicas that one request is sent to at most: when so many refuse, the next would too.
 const MOST_TRIES: usize = 4;
+/// Headers of one request.
+pub const MOST_HEADERS: usize = 100;
 
 /// Answers a request.
 pub async fn answer(
     shared: &Arc<Shared>,
     origin: &Origin,
+    stranger: &Stranger,
     request: Request<Incoming>,
 ) -> Response<Answer> {
     let id = request_id(request.headers(), || shared.request_id());
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
+    let is_http2 = parts.version == Version::HTTP_2;
+    if is_http2 {
+        from_http2(&mut parts.headers, &parts.uri);
+    }
     let answered = match parts.uri.path() == "/healthz" && parts.method == Method::GET {
         true => Ok(health(shared)),
-        false => Exchange::begin(shared, origin, &parts, &id, body).await,
+        false => Exchange::begin(shared, origin, stranger, &parts, &id, body).await,
     };
     let mut answer = answered.unwrap_or_else(Refusal::answer);
     let headers = answer.headers_mut();
     if !headers.contains_key(REQUEST_ID) {
         headers.insert(REQUEST_ID, id);
     }
-    if shared.leaves() {
-        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    // hyper leaves the body out by itself only in HTTP/1.1.
+    if is_http2 && parts.method == Method::HEAD {
+        *answer.body_mut() = Answer::Whole(Bytes::new());
     }
     answer
 }
@@ -81,14 +89,17 @@ impl<'a> Exchange<'a> {
     async fn begin(
         shared: &'a Arc<Shared>,
         origin: &'a Origin,
+        stranger: &Stranger,
         parts: &'a Parts,
         id: &'a HeaderValue,
         body: Incoming,
     ) -> Result<Response<Answer>, Refusal> {
-        let caller = identify(shared, &parts.headers).await?;
-        if let Some(standing) = parts.extensions.get::<Arc<Stranger>>() {
-            standing.is_known_now();
+        if parts.headers.len() > MOST_HEADERS {
+            return Err(Refusal::headers(parts.headers.len(), MOST_HEADERS));
         }
+        let caller = identify(shared, &parts.headers).await?;
+        stranger.is_known_now();
+        let permit = shared.admit()?;
         shared.allow(&caller.tenant)?;
         // Before a replica is chosen: one that waits for a slow caller would be busy with nothing.
         let read = timeout(
@@ -111,7 +122,9 @@ impl<'a> Exchange<'a> {
         {
             exchange.copy(copy, way);
         }
-        exchange.answer(body).await
+        let mut answer = exchange.answer(body).await?;
+        answer.body_mut().hold(permit);
+        Ok(answer)
     }
 
     /// Asks another version the same. Whatever it answers, nobody is told.

@@ -76,6 +76,24 @@ impl Refusal {
         }
     }
 
+    /// The gateway has as many requests in progress as it can take.
+    pub fn full(most_requests: u32) -> Self {
+        Self::unavailable("this gateway has too many requests in progress")
+            .allowed(format!("{most_requests} requests at once"))
+            .hint("nothing was begun: try again in a moment")
+    }
+
+    /// The request has too many headers.
+    pub fn headers(count: usize, most: usize) -> Self {
+        let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        Self::new(
+            status,
+            "too-large",
+            format!("the request has {count} headers"),
+        )
+        .allowed(format!("{most} headers"))
+    }
+
     /// The body did not come whole.
     pub fn body(error: &BodyError) -> Self {
         match error {

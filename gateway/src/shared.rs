@@ -11,7 +11,7 @@ use platform_transport::Identity;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Requests that wait at once for a first replica. More would only hold memory for models that are not there.
 const MOST_WAITING: usize = 1_024;
@@ -40,18 +40,22 @@ pub struct Shared {
     pub waiting: Semaphore,
     /// Room for questions about tokens.
     pub asking: Semaphore,
+    /// Room for requests that wait to learn whether their token is good.
+    pub unidentified: Semaphore,
+    /// Room for requests with a good token. Each may need a connection to a replica, and so a file.
+    admitted: Arc<Semaphore>,
     routing: Mutex<Routing<Arc<Lines>>>,
     callers: Mutex<Callers>,
     began: Instant,
     requests: AtomicU64,
     leaves: AtomicBool,
-    closes: AtomicBool,
 }
 
 impl Shared {
     /// Nothing is known yet.
     pub fn new(config: GatewayConfig, coordinator: Coordinator, name: String, url: String) -> Self {
         let allowance = config.requests_per_second.map(Allowance::new);
+        let most_requests = config.most_requests as usize;
         Self {
             config,
             name,
@@ -63,12 +67,13 @@ impl Shared {
             tables: watch::Sender::new(0),
             waiting: Semaphore::new(MOST_WAITING),
             asking: Semaphore::new(MOST_ASKED_FOR),
+            unidentified: Semaphore::new(most_requests),
+            admitted: Arc::new(Semaphore::new(most_requests)),
             routing: Mutex::default(),
             callers: Mutex::default(),
             began: Instant::now(),
             requests: AtomicU64::new(0),
             leaves: AtomicBool::new(false),
-            closes: AtomicBool::new(false),
         }
     }
 
@@ -132,6 +137,21 @@ impl Shared {
         })
     }
 
+    /// Counts a request as in progress until the permit is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Too many are in progress.
+    pub fn admit(&self) -> Result<OwnedSemaphorePermit, Refusal> {
+        let permit = Arc::clone(&self.admitted).try_acquire_owned();
+        permit.map_err(|_| Refusal::full(self.config.most_requests))
+    }
+
+    /// Waits until every admitted request has ended.
+    pub async fn until_no_requests(&self) {
+        let _ = self.admitted.acquire_many(self.config.most_requests).await;
+    }
+
     /// A name for a request that came without one.
     pub fn request_id(&self) -> HeaderValue {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
@@ -147,15 +167,5 @@ impl Shared {
     /// Whether it is leaving.
     pub fn leaves(&self) -> bool {
         self.leaves.load(Ordering::Relaxed)
-    }
-
-    /// From now on connections end as soon as nothing is under way on them.
-    pub fn close(&self) {
-        self.closes.store(true, Ordering::Release);
-    }
-
-    /// Whether connections are to end.
-    pub fn closes(&self) -> bool {
-        self.closes.load(Ordering::Acquire)
     }
 }

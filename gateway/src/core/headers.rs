@@ -1,5 +1,6 @@
 //! Which headers pass: those between two neighbours stay there, and the caller's token stays here.
 
+use http::Uri;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 /// Names a request on its whole way, so that it is found in every log.
@@ -24,6 +25,23 @@ pub struct Origin {
 pub fn request_id(given: &HeaderMap, make: impl FnOnce() -> HeaderValue) -> HeaderValue {
     let given = given.get(REQUEST_ID).filter(|value| is_request_id(value));
     given.cloned().unwrap_or_else(make)
+}
+
+/// Rewrites the headers of an HTTP/2 request as HTTP/1.1 needs them (RFC 9113, 8.2.3 and 8.3.1): the authority as `host`,
+/// and all cookies in one header.
+pub fn from_http2(headers: &mut HeaderMap, uri: &Uri) {
+    if let Some(authority) = uri.authority()
+        && let Ok(host) = HeaderValue::from_str(authority.as_str())
+    {
+        headers.insert(header::HOST, host);
+    }
+    let cookies = headers.get_all(header::COOKIE);
+    if cookies.iter().nth(1).is_some() {
+        let cookies: Vec<&[u8]> = cookies.iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
+            headers.insert(header::COOKIE, joined);
+        }
+    }
 }
 
 /// Whether a header is for the next neighbour alone.

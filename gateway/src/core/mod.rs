@@ -4,6 +4,7 @@
 //! Architecture invariant: no tokio, no clock, no randomness, no I/O. Time is passed in, in microseconds
 //! since any moment; whoever asks holds the lock.
 
+mod activity;
 mod address;
 mod allowance;
 mod callers;
@@ -15,10 +16,11 @@ mod shares;
 mod traffic;
 mod trials;
 
+pub use activity::{Activity, Mark};
 pub use address::Asked;
 pub use allowance::Allowance;
 pub use callers::{Caller, Callers, Known, TokenHash, Verdict};
-pub use headers::{Origin, REQUEST_ID, request_id, to_caller, to_replica};
+pub use headers::{Origin, REQUEST_ID, from_http2, request_id, to_caller, to_replica};
 pub use health::Heard;
 pub use repeating::{Failure, may_be_repeated};
 pub use routing::{Ending, NoWay, Routing, Ticket, Tried, Way};

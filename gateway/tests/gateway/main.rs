@@ -2,6 +2,7 @@
 //! callers who must not notice.
 
 mod callers;
+mod http2;
 mod leaving;
 mod replicas;
 mod streams;

@@ -1,0 +1,155 @@
+//! Polls a part of a task only after that part was woken.
+//!
+//! One task drives a caller's connection, its timers, and the connection to a replica. With the task's waker for all of
+//! them, every wake-up polls them all. hyper's client also wakes itself through its channels several times in each
+//! request, and an idle connection to a replica would wake the task that used it last.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+/// A part that goes on waking itself wants to yield: after so many polls, other tasks get their turn.
+const MOST_POLLS: usize = 4;
+
+/// The waker of one part of a task.
+#[derive(Debug)]
+pub struct Wakeups {
+    signal: Arc<Signal>,
+    waker: Waker,
+}
+
+#[derive(Debug)]
+struct Signal {
+    is_woken: AtomicBool,
+    /// The task that waits for the part, if one does.
+    task: Mutex<Option<Waker>>,
+}
+
+impl Signal {
+    fn task(&self) -> MutexGuard<'_, Option<Waker>> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if self.is_woken.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let task = self.task().take();
+        if let Some(task) = task {
+            task.wake();
+        }
+    }
+}
+
+impl Wakeups {
+    /// For a part that has not been polled yet.
+    pub fn new() -> Self {
+        let signal = Arc::new(Signal {
+            is_woken: AtomicBool::new(true),
+            task: Mutex::new(None),
+        });
+        let waker = Waker::from(Arc::clone(&signal));
+        Self { signal, waker }
+    }
+
+    /// Polls the part if it was woken or was ready last time, and again at once if it wakes itself.
+    pub fn poll<T>(
+        &self,
+        context: &mut Context<'_>,
+        mut part: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        let is_woken = &self.signal.is_woken;
+        for _ in 0..MOST_POLLS {
+            if !(is_woken.load(Ordering::Acquire) && is_woken.swap(false, Ordering::AcqRel)) {
+                break;
+            }
+            if let Poll::Ready(value) = part(&mut Context::from_waker(&self.waker)) {
+                is_woken.store(true, Ordering::Release);
+                return Poll::Ready(value);
+            }
+        }
+        let mut task = self.signal.task();
+        // Checked under the lock: a wake-up from another thread either shows here or finds the task.
+        if is_woken.load(Ordering::Acquire) {
+            context.waker().wake_by_ref();
+        } else if !task
+            .as_ref()
+            .is_some_and(|task| task.will_wake(context.waker()))
+        {
+            *task = Some(context.waker().clone());
+        }
+        Poll::Pending
+    }
+}
+
+/// Runs a future that is seldom woken in a task that is woken often.
+pub async fn when_woken<F: Future>(future: F) -> F::Output {
+    let (wakeups, mut future) = (Wakeups::new(), pin!(future));
+    poll_fn(|context| wakeups.poll(context, |context| future.as_mut().poll(context))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::AtomicUsize;
+
+    #[derive(Default)]
+    struct Count(AtomicUsize);
+
+    impl Wake for Count {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn task() -> (Arc<Count>, Waker) {
+        let count = Arc::<Count>::default();
+        (Arc::clone(&count), count.into())
+    }
+
+    #[test]
+    fn a_part_is_polled_again_only_after_it_has_woken_the_task_that_asked_last() {
+        let (wakeups, mut wakers) = (Wakeups::new(), Vec::new());
+        let tasks = [task(), task()];
+        for (_, task) in &tasks {
+            let polled = wakeups.poll(&mut Context::from_waker(task), |context| {
+                wakers.push(context.waker().clone());
+                Poll::<()>::Pending
+            });
+            assert!(polled.is_pending());
+        }
+        assert_eq!(wakers.len(), 1);
+        wakers[0].wake_by_ref();
+        let woken = tasks.map(|(count, _)| count.0.load(Ordering::Relaxed));
+        assert_eq!(woken, [0, 1]);
+        let mut context = Context::from_waker(Waker::noop());
+        for value in [1, 2] {
+            let polled = wakeups.poll(&mut context, |_| Poll::Ready(value));
+            assert_eq!(polled, Poll::Ready(value));
+        }
+    }
+
+    #[test]
+    fn a_part_that_wakes_itself_is_polled_again_at_once_but_not_forever() {
+        for (wakes, expected) in [(2, (3, 0)), (usize::MAX, (MOST_POLLS, 1))] {
+            let ((count, task), mut polls) = (task(), 0);
+            let polled = Wakeups::new().poll(&mut Context::from_waker(&task), |context| {
+                polls += 1;
+                if polls <= wakes {
+                    context.waker().wake_by_ref();
+                }
+                Poll::<()>::Pending
+            });
+            assert!(polled.is_pending());
+            assert_eq!((polls, count.0.load(Ordering::Relaxed)), expected);
+        }
+    }
+}
