@@ -1,29 +1,66 @@
 //! Callers and a replica that cost next to nothing: bytes made once, sent and counted by hand. They share no
 //! code with what is measured.
 
+use crate::http2;
 use anyhow::{Context as _, Result, ensure};
+use platform_transport::{SERVER_NAME, plain_config};
+use serde::Serialize;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixListener};
 use tokio::task::JoinSet;
+use tokio::time::{Interval, interval_at};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 /// A prediction as a person would ask for it, with what `curl` and libraries add.
-const REQUEST: &str = "POST /tiny HTTP/1.1\r\nHost: models.example\r\nAuthorization: Bearer plt_0123456789abcdef\r\n\
+const HEAD: &str = "POST /tiny HTTP/1.1\r\nHost: models.example\r\nAuthorization: Bearer plt_0123456789abcdef\r\n\
     User-Agent: python-requests/2.32.3\r\nAccept-Encoding: gzip, deflate\r\nAccept: */*\r\n\
-    Connection: keep-alive\r\nContent-Type: application/json\r\nContent-Length: 44\r\n\r\n\
-    {\"rows\": [{\"tenure\": 12, \"charges\": 29.85}]}";
+    Connection: keep-alive\r\nContent-Type: application/json\r\nContent-Length: 44\r\n\r\n";
+/// The same in HTTP/2.
+const HEADERS: &[(&str, &str)] = &[
+    (":method", "POST"),
+    (":scheme", "https"),
+    (":authority", "models.example"),
+    (":path", "/tiny"),
+    ("authorization", "Bearer plt_0123456789abcdef"),
+    ("user-agent", "python-requests/2.32.3"),
+    ("accept-encoding", "gzip, deflate"),
+    ("accept", "*/*"),
+    ("content-type", "application/json"),
+    ("content-length", "44"),
+];
+const BODY: &str = r#"{"rows": [{"tenure": 12, "charges": 29.85}]}"#;
 const ANSWER: &str = "HTTP/1.1 200 OK\r\nserver: tiny\r\ncontent-type: application/json\r\ncontent-length: 56\r\n\r\n\
     {\"predictions\": [0.25], \"model\": \"tiny\", \"version\": \"1\"}";
 
-/// How fast each caller asks.
+/// Callers that share one HTTP/2 connection.
+const STREAMS: usize = 8;
+
+type Stream = Either<TcpStream, TlsStream<TcpStream>>;
+
+/// How callers reach the proxy.
+#[derive(Clone, Copy, PartialEq, Serialize)]
+pub enum Protocol {
+    #[serde(rename = "HTTP/1.1")]
+    Plain,
+    #[serde(rename = "HTTP/1.1 with TLS")]
+    Tls,
+    #[serde(rename = "HTTP/2 with TLS")]
+    Http2,
+}
+
+/// Who calls, and how.
 #[derive(Clone, Copy)]
-pub enum Pace {
-    /// Again as soon as it is answered.
-    Full,
-    /// Once in so long.
-    Every(Duration),
+pub struct Load {
+    pub protocol: Protocol,
+    pub callers: usize,
+    /// Each caller asks once in so long; `None`: again as soon as it is answered, as callers by HTTP/2 always do.
+    pub every: Option<Duration>,
 }
 
 /// What callers have seen.
@@ -33,56 +70,83 @@ pub struct Seen {
     pub took: Duration,
 }
 
-/// Has so many callers ask for so long, each on a connection of its own.
-pub async fn run(
-    address: SocketAddr,
-    callers: usize,
-    pace: Pace,
-    length: Duration,
-) -> Result<Seen> {
-    let mut calling = JoinSet::new();
-    let began = Instant::now();
-    for caller in 0..callers {
-        calling.spawn(async move {
-            let mut stream = TcpStream::connect(address).await?;
+impl Load {
+    /// Opens the callers' connections. `authority` has signed the proxy's certificate.
+    pub async fn connect(self, address: SocketAddr, authority: &str) -> Result<Vec<Stream>> {
+        let (connections, alpn) = match self.protocol {
+            Protocol::Plain | Protocol::Tls => (self.callers, "http/1.1"),
+            Protocol::Http2 => (self.callers / STREAMS, "h2"),
+        };
+        let mut trust = plain_config(Some(authority))?;
+        trust.alpn_protocols = vec![alpn.into()];
+        let tls = TlsConnector::from(Arc::new(trust));
+        let mut streams = Vec::new();
+        for _ in 0..connections {
+            let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            let (mut times, mut buffer) = (Vec::new(), Vec::new());
-            let mut turns = match pace {
-                Pace::Full => None,
-                Pace::Every(pause) => {
-                    // Not all at once.
-                    let first =
-                        tokio::time::Instant::now() + pause * caller as u32 / callers as u32;
-                    Some(tokio::time::interval_at(first, pause))
-                }
+            streams.push(match self.protocol {
+                Protocol::Plain => Either::Left(stream),
+                _ => Either::Right(tls.connect(SERVER_NAME.try_into()?, stream).await?),
+            });
+        }
+        Ok(streams)
+    }
+
+    /// Sends requests on them for so long.
+    pub async fn run(self, streams: Vec<Stream>, length: Duration) -> Result<Seen> {
+        let connections = streams.len();
+        let mut calling = JoinSet::new();
+        let began = Instant::now();
+        let ends = began + length;
+        for (number, stream) in streams.into_iter().enumerate() {
+            // Not all at once.
+            let first = |every| began + every * number as u32 / connections as u32;
+            let turns = self
+                .every
+                .map(|every| interval_at(first(every).into(), every));
+            match self.protocol {
+                Protocol::Http2 => calling.spawn(http2::call(stream, HEADERS, BODY, STREAMS, ends)),
+                _ => calling.spawn(call(stream, turns, ends)),
             };
-            while began.elapsed() < length {
-                if let Some(turns) = &mut turns {
-                    turns.tick().await;
-                }
-                let asked = Instant::now();
-                stream.write_all(REQUEST.as_bytes()).await?;
-                read_message(&mut stream, &mut buffer)
-                    .await?
-                    .context("no answer")?;
-                times.push(asked.elapsed());
-                ensure!(
-                    buffer.starts_with(b"HTTP/1.1 200 "),
-                    "{}",
-                    String::from_utf8_lossy(&buffer)
-                );
-                buffer.clear();
-            }
-            anyhow::Ok(times)
-        });
+        }
+        let mut times = Vec::new();
+        while let Some(called) = calling.join_next().await {
+            times.extend(called??);
+        }
+        let took = began.elapsed();
+        ensure!(!times.is_empty(), "nothing was answered");
+        times.sort();
+        Ok(Seen { times, took })
     }
-    let mut times = Vec::new();
-    while let Some(called) = calling.join_next().await {
-        times.extend(called??);
+}
+
+/// One caller by HTTP/1.1. Returns how long each answer took.
+async fn call(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut turns: Option<Interval>,
+    ends: Instant,
+) -> Result<Vec<Duration>> {
+    let request = [HEAD, BODY].concat();
+    let (mut times, mut buffer) = (Vec::new(), Vec::new());
+    while Instant::now() < ends {
+        if let Some(turns) = &mut turns {
+            turns.tick().await;
+        }
+        let asked = Instant::now();
+        stream.write_all(request.as_bytes()).await?;
+        stream.flush().await?;
+        read_message(&mut stream, &mut buffer)
+            .await?
+            .context("no answer")?;
+        times.push(asked.elapsed());
+        ensure!(
+            buffer.starts_with(b"HTTP/1.1 200 "),
+            "{}",
+            String::from_utf8_lossy(&buffer)
+        );
+        buffer.clear();
     }
-    let took = began.elapsed();
-    times.sort();
-    Ok(Seen { times, took })
+    Ok(times)
 }
 
 /// Answers every request with the same bytes, until it is killed.

@@ -1,34 +1,56 @@
 //! Requests through the gateway beside nginx, to the same tiny replica on a unix socket, in turns.
 //!
-//! Each of the parts is a process of its own: this binary starts itself as replica and as gateway. Callers
-//! first ask as fast as they are answered, then at a steady rate that leaves the processors idle in between.
+//! Each of the parts is a process of its own: this binary starts itself as replica and as gateway. It prints one line
+//! for each of [`LOADS`]. Ratios are medians over rounds in which the two were measured one right after the other.
 
+mod http2;
 mod load;
 mod peer;
 
-use anyhow::{Context as _, Result, ensure};
-use gateway::GatewayConfig;
+use anyhow::{Context as _, Result};
+use gateway::{Certificate, GatewayConfig};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use load::{Pace, Seen};
+use load::{Load, Protocol};
 use peer::Nginx;
 use platform_benches::{cpu_seconds, percentile_ms, print};
 use platform_proto::http::{ModelRoute, ReplicaRoute, RouteTable, VersionRoute, Whoami};
+use platform_transport::{Authority, Request};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::convert::Infallible;
+use std::fs;
 use std::io::BufRead as _;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::net::TcpListener;
 
-const ROUNDS: usize = 5;
-const ROUND: Duration = Duration::from_secs(2);
-const CALLERS: usize = 32;
-/// Of each caller: 4,000 requests a second of all.
-const STEADY: Duration = Duration::from_millis(8);
+const ROUNDS: usize = 7;
+const ROUND: Duration = Duration::from_millis(800);
+const WARM_UP: Duration = Duration::from_millis(200);
+
+const LOADS: [Load; 6] = [
+    full(Protocol::Plain, 4),
+    full(Protocol::Plain, 32),
+    full(Protocol::Plain, 256),
+    full(Protocol::Tls, 32),
+    full(Protocol::Http2, 32),
+    // 4,000 requests a second, which leaves the processors idle in between.
+    Load {
+        every: Some(Duration::from_millis(8)),
+        ..full(Protocol::Plain, 32)
+    },
+];
+
+const fn full(protocol: Protocol, callers: usize) -> Load {
+    Load {
+        protocol,
+        callers,
+        every: None,
+    }
+}
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -37,14 +59,24 @@ fn main() -> Result<()> {
         .build()?;
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["replica", socket] => runtime.block_on(load::replica(Path::new(socket))),
-        ["gateway", coordinator] => runtime.block_on(serve(coordinator)),
+        ["gateway", coordinator] => runtime.block_on(serve(coordinator, None)),
+        ["gateway", coordinator, folder] => {
+            let certificate = Certificate {
+                chain: fs::read_to_string(Path::new(folder).join("chain.pem"))?,
+                key: fs::read_to_string(Path::new(folder).join("key.pem"))?,
+            };
+            runtime.block_on(serve(coordinator, Some(certificate)))
+        }
         _ => runtime.block_on(compare()),
     }
 }
 
-async fn serve(coordinator: &str) -> Result<()> {
+async fn serve(coordinator: &str, certificate: Option<Certificate>) -> Result<()> {
     let here = "127.0.0.1:0".parse()?;
-    let config = GatewayConfig::new(here, coordinator.to_owned(), "gateway".to_owned());
+    let config = GatewayConfig {
+        certificate,
+        ..GatewayConfig::new(here, coordinator.to_owned(), "gateway".to_owned())
+    };
     let gateway = gateway::start(config, Default::default()).await?;
     println!("{}", gateway.address);
     gateway.wait().await;
@@ -76,61 +108,87 @@ impl Drop for Part {
 
 async fn compare() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let socket = folder.path().join("replica");
-    let (_replica, _) = Part::start(&[
-        "replica",
-        socket.to_str().context("a path that is no text")?,
-    ])?;
+    let folder = folder.path();
+    let text = |path: &Path| {
+        path.to_str()
+            .map(str::to_owned)
+            .context("a path that is no text")
+    };
+    let socket = folder.join("replica");
+    let authority = certify(folder)?;
+    let (_replica, _) = Part::start(&["replica", &text(&socket)?])?;
     let coordinator = coordinator(&socket).await?;
-    let (gateway, address) = Part::start(&["gateway", &coordinator])?;
-    let Some(nginx) = Nginx::start(folder.path(), &socket)? else {
+    let plain = Part::start(&["gateway", &coordinator])?;
+    let tls = Part::start(&["gateway", &coordinator, &text(folder)?])?;
+    let Some(nginx) = Nginx::start(folder, &socket)? else {
         return Ok(());
     };
-    let through_gateway = Side {
-        address: address.parse()?,
-        processes: vec![gateway.0.id()],
-        rounds: Vec::new(),
-    };
-    let through_nginx = Side {
-        address: nginx.address,
-        processes: nginx.processes()?,
-        rounds: Vec::new(),
-    };
-    let mut sides = [through_gateway, through_nginx];
-    for side in &sides {
-        // Connections, caches and the token are warm for both.
-        load::run(
-            side.address,
-            CALLERS,
-            Pace::Full,
-            Duration::from_millis(500),
-        )
-        .await?;
-    }
-    for _ in 0..ROUNDS {
-        for side in &mut sides {
-            side.round().await?;
+    for load in LOADS {
+        let ((gateway, address), nginx_address) = match load.protocol {
+            Protocol::Plain => (&plain, nginx.plain),
+            Protocol::Tls | Protocol::Http2 => (&tls, nginx.tls),
+        };
+        let mut sides = [
+            Side::new(address.parse()?, vec![gateway.0.id()]),
+            Side::new(nginx_address, nginx.processes()?),
+        ];
+        for side in &sides {
+            // Connections to the replica, caches and the token are warm for both.
+            let streams = load.connect(side.address, &authority).await?;
+            load.run(streams, WARM_UP).await?;
         }
+        for _ in 0..ROUNDS {
+            for side in &mut sides {
+                side.round(load, &authority).await?;
+            }
+        }
+        report(load, &sides)?;
     }
-    let [gateway, nginx] = &sides;
+    Ok(())
+}
+
+/// Writes the certificate that both show, `chain.pem` and `key.pem`. Returns that of its authority.
+fn certify(folder: &Path) -> Result<String> {
+    let now = SystemTime::now();
+    let (authority, request) = (Authority::new(now)?, Request::new()?);
+    let subject = "platform://coordinator/1/bench"
+        .parse()
+        .ok()
+        .context("no subject")?;
+    let chain = authority.certify(&request.request_pem, &subject, &[], now)?;
+    fs::write(folder.join("chain.pem"), chain)?;
+    fs::write(folder.join("key.pem"), request.key_pem)?;
+    Ok(authority.certificate_pem().to_owned())
+}
+
+fn report(load: Load, [gateway, nginx]: &[Side; 2]) -> Result<()> {
     let ratio = |figure: fn(&Round) -> f64| {
         let ratios = gateway.rounds.iter().zip(&nginx.rounds);
         median(ratios.map(|(gateway, nginx)| figure(gateway) / figure(nginx)))
     };
-    print(
-        "gateway",
-        ratio(|round| round.per_second),
-        "times the requests/s of nginx",
-        "at least 0.8, and p99 within 1.2 times",
-        json!({
-            "p99_ratio_at_full_load": ratio(|round| round.full.p99_ms),
-            "p99_ratio_at_a_steady_rate": ratio(|round| round.steady.p99_ms),
-            "processor_time_ratio": ratio(|round| round.processor_us),
-            "gateway": gateway.figures(),
-            "nginx": nginx.figures(),
-            "load_before": std::fs::read_to_string("/proc/loadavg")?.split(' ').next(),
-        }),
-    );
+    let p99_ratio = ratio(|round| round.p99_ms);
+    let (value, unit, aim) = match load.every {
+        None => (
+            ratio(|round| round.per_second),
+            "times the requests/s of nginx",
+            "at least 0.95, and p99 no worse",
+        ),
+        Some(_) => (
+            p99_ratio,
+            "times the p99 of nginx at a steady rate",
+            "at most 1",
+        ),
+    };
+    let more = json!({
+        "protocol": load.protocol,
+        "callers": load.callers,
+        "p99_ratio": p99_ratio,
+        "processor_time_ratio": ratio(|round| round.processor_us),
+        "gateway": gateway.figures(),
+        "nginx": nginx.figures(),
+        "load_average": fs::read_to_string("/proc/loadavg")?.split(' ').next(),
+    });
+    print("gateway", value, unit, aim, more);
     Ok(())
 }
 
@@ -143,27 +201,21 @@ struct Side {
 
 struct Round {
     per_second: f64,
-    /// Of the proxy alone, for each request at full load.
+    /// Of the proxy alone, for each request.
     processor_us: f64,
-    full: Times,
-    steady: Times,
-}
-
-struct Times {
     p50_ms: f64,
     p99_ms: f64,
 }
 
-impl Times {
-    fn of(seen: &Seen) -> Self {
+impl Side {
+    fn new(address: SocketAddr, processes: Vec<u32>) -> Self {
         Self {
-            p50_ms: percentile_ms(&seen.times, 0.5),
-            p99_ms: percentile_ms(&seen.times, 0.99),
+            address,
+            processes,
+            rounds: Vec::new(),
         }
     }
-}
 
-impl Side {
     fn processor_seconds(&self) -> Result<f64> {
         self.processes
             .iter()
@@ -171,17 +223,18 @@ impl Side {
             .sum()
     }
 
-    async fn round(&mut self) -> Result<()> {
+    async fn round(&mut self, load: Load, authority: &str) -> Result<()> {
+        // Handshakes are not measured.
+        let streams = load.connect(self.address, authority).await?;
         let before = self.processor_seconds()?;
-        let full = load::run(self.address, CALLERS, Pace::Full, ROUND).await?;
+        let seen = load.run(streams, ROUND).await?;
         let processor = self.processor_seconds()? - before;
-        let steady = load::run(self.address, CALLERS, Pace::Every(STEADY), ROUND).await?;
-        ensure!(!steady.times.is_empty(), "nothing was answered");
+        let requests = seen.times.len() as f64;
         self.rounds.push(Round {
-            per_second: full.times.len() as f64 / full.took.as_secs_f64(),
-            processor_us: processor * 1e6 / full.times.len() as f64,
-            full: Times::of(&full),
-            steady: Times::of(&steady),
+            per_second: requests / seen.took.as_secs_f64(),
+            processor_us: processor * 1e6 / requests,
+            p50_ms: percentile_ms(&seen.times, 0.5),
+            p99_ms: percentile_ms(&seen.times, 0.99),
         });
         Ok(())
     }
@@ -194,10 +247,8 @@ impl Side {
         json!({
             "requests_per_second": figure(|round| round.per_second),
             "processor_us_a_request": figure(|round| round.processor_us),
-            "p50_ms": figure(|round| round.full.p50_ms),
-            "p99_ms": figure(|round| round.full.p99_ms),
-            "steady_p50_ms": figure(|round| round.steady.p50_ms),
-            "steady_p99_ms": figure(|round| round.steady.p99_ms),
+            "p50_ms": figure(|round| round.p50_ms),
+            "p99_ms": figure(|round| round.p99_ms),
         })
     }
 }

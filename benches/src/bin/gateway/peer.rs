@@ -11,21 +11,27 @@ const UP_WITHIN: Duration = Duration::from_secs(10);
 
 /// A running nginx. Dropping it ends it.
 pub struct Nginx {
-    pub address: SocketAddr,
+    pub plain: SocketAddr,
+    /// Offers HTTP/1.1 and HTTP/2.
+    pub tls: SocketAddr,
     master: Child,
 }
 
 impl Nginx {
-    /// `None` where nginx is not installed.
+    /// `None` where nginx is not installed. The folder has its certificate, `chain.pem` and `key.pem`.
     pub fn start(folder: &Path, replica: &Path) -> Result<Option<Self>> {
         if Command::new("nginx").arg("-v").output().is_err() {
             eprintln!("no nginx here: apt-get install nginx-light");
             return Ok(None);
         }
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let (plain, tls) = {
+            let free = || TcpListener::bind("127.0.0.1:0");
+            let (plain, tls) = (free()?, free()?);
+            (plain.local_addr()?, tls.local_addr()?)
+        };
         let own = folder.join("nginx");
         fs::create_dir_all(&own)?;
-        fs::write(own.join("nginx.conf"), configuration(address, replica))?;
+        fs::write(own.join("nginx.conf"), configuration(plain, tls, replica))?;
         let mut command = Command::new("nginx");
         command
             .arg("-p")
@@ -35,9 +41,9 @@ impl Nginx {
             .stdin(Stdio::null())
             .spawn()
             .context("cannot start nginx")?;
-        let nginx = Self { address, master };
+        let nginx = Self { plain, tls, master };
         let started = Instant::now();
-        while TcpStream::connect(address).is_err() {
+        while TcpStream::connect(tls).is_err() {
             anyhow::ensure!(started.elapsed() < UP_WITHIN, "nginx does not answer");
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -65,7 +71,7 @@ impl Drop for Nginx {
 
 /// As many processes as processors, connections kept on both sides, nothing logged; the same headers as the
 /// gateway adds, and the token kept from the replica.
-fn configuration(address: SocketAddr, replica: &Path) -> String {
+fn configuration(plain: SocketAddr, tls: SocketAddr, replica: &Path) -> String {
     format!(
         "daemon off;
 # Its processes reach the replica's socket as this one does; without root's rights it is ignored.
@@ -88,7 +94,11 @@ http {{
     keepalive_requests 100000000;
   }}
   server {{
-    listen {address};
+    listen {plain};
+    listen {tls} ssl http2;
+    ssl_protocols TLSv1.3;
+    ssl_certificate ../chain.pem;
+    ssl_certificate_key ../key.pem;
     location /tiny {{
       proxy_pass http://replica/predict;
       proxy_http_version 1.1;

@@ -1,0 +1,112 @@
+//! Callers that share one HTTP/2 connection. Like those of HTTP/1.1 they send bytes made once and share no code with
+//! what is measured, so they know just enough of the protocol for one small request.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const FRAME_HEAD_BYTES: usize = 9;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const SETTINGS: u8 = 4;
+const WINDOW_UPDATE: u8 = 8;
+
+const END_STREAM: u8 = 1;
+const ACK: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// HPACK: a header that is spelled out and added to the dynamic table.
+const LITERAL: u8 = 0x40;
+/// HPACK: a header from a table; the index is in the other bits.
+const INDEXED: u8 = 0x80;
+const STATUS_200: u8 = INDEXED | 8;
+const NEWEST_ENTRY: u8 = INDEXED | 62;
+
+/// Keeps so many requests in flight until `ends`. Returns how long each answer took.
+pub async fn call(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    headers: &[(&str, &str)],
+    body: &str,
+    callers: usize,
+    ends: Instant,
+) -> Result<Vec<Duration>> {
+    let mut output = PREFACE.to_vec();
+    frame(&mut output, SETTINGS, 0, 0, &[]);
+    // Room for all answers of a round. The servers' windows never fill up with so few small requests in flight.
+    frame(
+        &mut output,
+        WINDOW_UPDATE,
+        0,
+        0,
+        &(1u32 << 30).to_be_bytes(),
+    );
+    let mut first = Some(spelled_out(headers));
+    let entries = NEWEST_ENTRY..NEWEST_ENTRY + headers.len() as u8;
+    let indexed: Vec<u8> = entries.rev().collect();
+    let (mut times, mut input, mut asked) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut next_id = 1;
+    loop {
+        while asked.len() < callers && Instant::now() < ends {
+            let block = first.take();
+            let block = block.as_ref().unwrap_or(&indexed);
+            frame(&mut output, HEADERS, END_HEADERS, next_id, block);
+            frame(&mut output, DATA, END_STREAM, next_id, body.as_bytes());
+            asked.insert(next_id, Instant::now());
+            next_id += 2;
+        }
+        if asked.is_empty() {
+            return Ok(times);
+        }
+        stream.write_all(&output).await?;
+        stream.flush().await?;
+        output.clear();
+        input.reserve(4096);
+        ensure!(stream.read_buf(&mut input).await? > 0, "no answer");
+        let mut unread = &input[..];
+        while let Some((kind, flags, id, payload)) = next_frame(&mut unread) {
+            match kind {
+                HEADERS => ensure!(payload.first() == Some(&STATUS_200), "not status 200"),
+                DATA if flags & END_STREAM != 0 => {
+                    times.push(asked.remove(&id).context("an unknown stream")?.elapsed());
+                }
+                SETTINGS if flags & ACK == 0 => frame(&mut output, SETTINGS, ACK, 0, &[]),
+                DATA | SETTINGS | WINDOW_UPDATE => {}
+                _ => bail!("a frame of type {kind}: {payload:?}"),
+            }
+        }
+        input.drain(..input.len() - unread.len());
+    }
+}
+
+/// The header block of a connection's first request. Names and values must be shorter than 127 bytes.
+fn spelled_out(headers: &[(&str, &str)]) -> Vec<u8> {
+    let mut block = Vec::new();
+    for (name, value) in headers {
+        block.push(LITERAL);
+        for text in [name, value] {
+            block.push(text.len() as u8);
+            block.extend(text.as_bytes());
+        }
+    }
+    block
+}
+
+fn frame(output: &mut Vec<u8>, kind: u8, flags: u8, id: u32, payload: &[u8]) {
+    output.extend(&(payload.len() as u32).to_be_bytes()[1..]);
+    output.extend([kind, flags]);
+    output.extend(id.to_be_bytes());
+    output.extend(payload);
+}
+
+/// Takes type, flags, stream and payload of the first frame, if all of it has arrived.
+fn next_frame<'a>(input: &mut &'a [u8]) -> Option<(u8, u8, u32, &'a [u8])> {
+    let (head, rest) = input.split_first_chunk::<FRAME_HEAD_BYTES>()?;
+    let [high, middle, low, kind, flags, id @ ..] = *head;
+    let length = u32::from_be_bytes([0, high, middle, low]);
+    let (payload, rest) = rest.split_at_checked(length as usize)?;
+    *input = rest;
+    Some((kind, flags, u32::from_be_bytes(id), payload))
+}
