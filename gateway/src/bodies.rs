@@ -277,21 +277,14 @@ impl Passed {
         if let Some(begun) = self.begun.take() {
             return Poll::Ready(Some(Ok(begun)));
         }
-        let mut next = Pin::new(&mut self.body).poll_frame(context);
-        if let (true, Some(line)) = (next.is_pending(), &mut self.line) {
-            // Nobody else reads from the replica.
-            let is_silent = line.drive(context).is_ready();
-            next = Pin::new(&mut self.body).poll_frame(context);
-            if next.is_pending() && is_silent {
-                return Poll::Ready(Some(Err(BrokenOff)));
-            }
-        }
-        let frame = ready!(next).transpose().map_err(|_| BrokenOff);
-        match (&frame, &mut self.line) {
-            (Ok(None), _) => self.end(),
-            (Ok(_), _) if self.body.is_end_stream() => self.end(),
-            (Ok(_), Some(line)) => line.listen(self.silence),
-            _ => {}
+        let Some(line) = &mut self.line else {
+            return Poll::Ready(None);
+        };
+        let frame = ready!(line.poll_frame(&mut self.body, context)).transpose();
+        match &frame {
+            Ok(Some(_)) if !self.body.is_end_stream() => line.listen(self.silence),
+            Ok(_) => self.end(),
+            Err(BrokenOff) => {}
         }
         Poll::Ready(frame.transpose())
     }

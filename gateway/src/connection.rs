@@ -102,14 +102,14 @@ impl Connection {
         let http = http1::Builder::new()
             .header_read_timeout(None)
             .max_header_size(LARGEST_HEAD_BYTES as usize)
-            .max_headers(proxy::MOST_HEADERS)
             .serve_connection(TokioIo::new(stream), service);
         let shut_down = http1::Connection::graceful_shutdown;
         self.drive(pin!(http), shut_down, Version::HTTP_11).await;
     }
 
     async fn serve_http2(self: &Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static) {
-        let service = service_fn(|request| Arc::clone(self).answer(request));
+        // Boxed, because the future is moved several times before its task is spawned.
+        let service = service_fn(|request| Box::pin(Arc::clone(self).answer(request)));
         let http = http2::Builder::new(TokioExecutor::new())
             .max_header_list_size(LARGEST_HEAD_BYTES)
             .max_concurrent_streams(MOST_STREAMS)
@@ -137,7 +137,7 @@ impl Connection {
         });
         let is_quiet = tokio::select! {
             biased;
-            ended = &mut http => return log_end(ended),
+            ended = when_woken(&mut http) => return log_end(ended),
             is_quiet = interrupted => is_quiet,
         };
         shut_down(http.as_mut());

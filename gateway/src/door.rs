@@ -3,6 +3,7 @@
 use crate::connection::Connection;
 use crate::core::Origin;
 use crate::shared::Shared;
+use crate::threads::{self, Threads};
 use http::HeaderValue;
 use platform_transport::Strangers;
 use std::io;
@@ -19,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 const LAST_WORDS: Duration = Duration::from_millis(100);
 /// Files that are no connection of a caller or its replica.
 const OTHER_FILES: u64 = 128;
+/// Files of a runtime: for polling, for being woken, for signals.
+const FILES_OF_A_THREAD: u64 = 4;
 /// Each costs some 20 KiB.
 const MOST_CONNECTIONS: u64 = 20_000;
 /// When the process has no more files to open, new callers wait for others to leave.
@@ -28,6 +31,7 @@ const FULL_PAUSE: Duration = Duration::from_millis(100);
 pub async fn serve(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
+    threads: &Threads,
     shared: Arc<Shared>,
     stops: CancellationToken,
 ) {
@@ -35,6 +39,7 @@ pub async fn serve(
         most_connections: most_connections() as usize,
         strangers: Strangers::of_this_process(),
         tls,
+        threads,
         shared: Arc::clone(&shared),
         closes: CancellationToken::new(),
         connections: JoinSet::new(),
@@ -67,20 +72,22 @@ pub async fn serve(
 pub fn most_connections() -> u32 {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let files = files.current.unwrap_or(u64::MAX);
-    let most = (files.saturating_sub(OTHER_FILES) / 2).clamp(1, MOST_CONNECTIONS);
+    let others = OTHER_FILES + FILES_OF_A_THREAD * threads::count() as u64;
+    let most = (files.saturating_sub(others) / 2).clamp(1, MOST_CONNECTIONS);
     u32::try_from(most).unwrap_or(u32::MAX)
 }
 
-struct Room {
+struct Room<'a> {
     most_connections: usize,
     strangers: Arc<Strangers>,
     tls: Option<TlsAcceptor>,
+    threads: &'a Threads,
     shared: Arc<Shared>,
     closes: CancellationToken,
     connections: JoinSet<()>,
 }
 
-impl Room {
+impl Room<'_> {
     async fn accept(&mut self, listener: &TcpListener) {
         loop {
             let accepted = tokio::select! {
@@ -114,8 +121,14 @@ impl Room {
         let origin = Origin { address, scheme };
         let (shared, stranger) = (Arc::clone(&self.shared), self.strangers.admit());
         let connection = Connection::new(shared, origin, stranger, &self.closes);
-        self.connections
-            .spawn(connection.serve(stream, self.tls.clone()));
+        // The socket moves from this runtime to that of its thread.
+        let (stream, tls) = (stream.into_std(), self.tls.clone());
+        self.threads.spawn(&mut self.connections, async move {
+            match stream.and_then(TcpStream::from_std) {
+                Ok(stream) => connection.serve(stream, tls).await,
+                Err(error) => tracing::warn!(%error, "a connection cannot be served"),
+            }
+        });
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! `POST /NAME` asks the versions that take production traffic, by their weights; `/NAME/vN` asks one version.
 //! Replicas are where the coordinator's newest table says; while it is away, the last one holds. [`core`]
-//! decides, and knows neither time nor sockets; the rest moves bytes.
+//! decides, and knows neither time nor sockets; the rest moves bytes, on one thread for each processor.
 //!
 //! Callers speak HTTP/1.1, or HTTP/2 if they ask for it in the TLS handshake. Replicas always get HTTP/1.1.
 //!
@@ -21,12 +21,14 @@ mod outgoing;
 mod proxy;
 mod refusals;
 mod shared;
+mod threads;
 mod trials;
 mod under_way;
 mod wakeups;
 
 use crate::coordinator::Coordinator;
 use crate::shared::Shared;
+use crate::threads::Threads;
 pub use platform_transport::Certificate;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -119,6 +121,9 @@ pub enum GatewayError {
     /// It does not belong to its key, or is none.
     #[error("the certificate cannot be shown: {0}")]
     Certificate(#[from] platform_transport::TransportError),
+    /// The process may have no more threads or files.
+    #[error("cannot start the gateway's threads: {0}")]
+    Threads(std::io::Error),
     /// The kernel gave no randomness.
     #[error("no random name: {0}")]
     Randomness(getrandom::Error),
@@ -129,7 +134,7 @@ pub enum GatewayError {
 pub struct Gateway {
     /// Where it listens.
     pub address: SocketAddr,
-    parts: Vec<JoinHandle<()>>,
+    serves: JoinHandle<()>,
 }
 
 /// Whether a gateway may listen there.
@@ -168,27 +173,30 @@ pub async fn start(
     let url = url.unwrap_or_else(|| format!("{scheme}://{address}"));
     let name = format!("{name:016x}");
     let shared = Arc::new(Shared::new(config, coordinator, name, url));
+    let threads = Threads::start().map_err(GatewayError::Threads)?;
     // The loops outlive the door: the last report tells of the last request.
     let ends = CancellationToken::new();
-    let parts = vec![
+    let loops = [
         tokio::spawn(certificate::renew(Arc::clone(&shared), ends.clone())),
         tokio::spawn(coordinator::follow(Arc::clone(&shared), ends.clone())),
         tokio::spawn(coordinator::report(Arc::clone(&shared), ends.clone())),
         tokio::spawn(trials::run(Arc::clone(&shared), shutdown.clone())),
-        tokio::spawn(async move {
-            door::serve(listener, tls, shared, shutdown).await;
-            ends.cancel();
-        }),
     ];
+    let serves = tokio::spawn(async move {
+        door::serve(listener, tls, &threads, shared, shutdown).await;
+        ends.cancel();
+        // The threads end last: a loop may use a connection to the coordinator that one of them has opened.
+        for part in loops {
+            let _ = part.await;
+        }
+    });
     tracing::info!(%address, "the gateway serves");
-    Ok(Gateway { address, parts })
+    Ok(Gateway { address, serves })
 }
 
 impl Gateway {
     /// Serves until `shutdown`, then lets requests that are under way end within their bound.
     pub async fn wait(self) {
-        for part in self.parts {
-            let _ = part.await;
-        }
+        let _ = self.serves.await;
     }
 }

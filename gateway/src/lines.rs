@@ -1,10 +1,13 @@
 //! Connections to replicas, each driven by the request that uses it: no request waits for another thread to
 //! be woken, and it is known how far each one got.
 
-use crate::bodies::{BodyError, Progress, Sent};
+use crate::bodies::{BodyError, BrokenOff, Progress, Sent};
 use crate::core::Failure;
+use crate::threads;
+use crate::wakeups::Wakeups;
+use bytes::Bytes;
 use http::{Request, Response};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Frame, Incoming};
 use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{self, Connection, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -26,7 +29,7 @@ use tokio_util::either::Either;
 /// Servers close what has said nothing for a while, uvicorn after 5 s: whoever leaves first never writes to a
 /// line that is being closed.
 const IDLE_FOR: Duration = Duration::from_secs(3);
-/// Of a replica: more wait for a model than would be answered sooner.
+/// Of a replica, on each thread: more wait for a model than would be answered sooner.
 const MOST_IDLE: usize = 64;
 
 /// A node that does not answer within this is away, and another replica is asked.
@@ -107,8 +110,8 @@ impl Endpoint {
 #[derive(Debug)]
 pub struct Lines {
     endpoint: Endpoint,
-    /// The one used last is used next, so that the others grow old.
-    idle: Mutex<Vec<Line>>,
+    /// By thread. The one used last is used next, so that the others grow old.
+    idle: Vec<Mutex<Vec<Line>>>,
 }
 
 impl Lines {
@@ -116,12 +119,14 @@ impl Lines {
     pub fn to(endpoint: Endpoint) -> Arc<Self> {
         Arc::new(Self {
             endpoint,
-            idle: Mutex::default(),
+            idle: (0..threads::count()).map(|_| Mutex::default()).collect(),
         })
     }
 
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Line>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    fn idle(&self, thread: usize) -> std::sync::MutexGuard<'_, Vec<Line>> {
+        self.idle[thread]
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request and waits for the head of its answer: on a line that is open, and on a new one when
@@ -168,19 +173,22 @@ impl Lines {
     }
 
     fn used(&self) -> Option<Line> {
-        let line = self.idle().pop()?;
+        let line = self.idle(threads::current()).pop()?;
         (line.idle_since.elapsed() < IDLE_FOR).then_some(line)
     }
 
     async fn open(&self) -> io::Result<Line> {
         let socket = self.endpoint.dial().await?;
-        let (sender, connection) = http1::handshake(socket).await.map_err(io::Error::other)?;
+        // Copying a small body behind its head is cheaper than a vectored write.
+        let handshake = http1::Builder::new().writev(false).handshake(socket);
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         Ok(Line {
             is_of_this_machine: self.endpoint.is_of_this_machine(),
             sender,
             connection: Some(Box::new(connection)),
             idle_since: Instant::now(),
             silence: Box::pin(sleep(IDLE_FOR)),
+            wakeups: Wakeups::new(),
         })
     }
 
@@ -190,7 +198,7 @@ impl Lines {
             return;
         }
         line.idle_since = Instant::now();
-        let mut idle = self.idle();
+        let mut idle = self.idle(threads::current());
         if idle.len() < MOST_IDLE {
             idle.push(line);
         }
@@ -198,14 +206,13 @@ impl Lines {
 
     /// Closes what has been idle for too long.
     pub fn close_idle(&self) {
-        let old: Vec<Line> = {
-            let mut idle = self.idle();
-            let fresh = idle
-                .iter()
-                .position(|line| line.idle_since.elapsed() < IDLE_FOR);
-            let old = fresh.unwrap_or(idle.len());
-            idle.drain(..old).collect()
-        };
+        let mut old = Vec::new();
+        for thread in 0..self.idle.len() {
+            let mut idle = self.idle(thread);
+            let fresh = idle.partition_point(|line| line.idle_since.elapsed() >= IDLE_FOR);
+            old.extend(idle.drain(..fresh));
+        }
+        // Closed after the locks are released.
         drop(old);
     }
 }
@@ -220,6 +227,7 @@ pub struct Line {
     idle_since: Instant,
     /// Kept between requests: to put it off costs next to nothing, to set one up for each does not.
     silence: Pin<Box<Sleep>>,
+    wakeups: Wakeups,
 }
 
 /// A replica has answered.
@@ -262,7 +270,7 @@ impl Line {
         let is_of_this_machine = self.is_of_this_machine;
         let moved = || progress.map_or(0, Progress::moved_bytes);
         let mut before = moved();
-        poll_fn(|context| {
+        let mut poll = |context: &mut Context<'_>| {
             drive(&mut self.connection, context);
             if let Poll::Ready(answered) = answer.as_mut().poll(context) {
                 return Poll::Ready(answered.map_err(|why| broken(why, is_of_this_machine)));
@@ -277,8 +285,8 @@ impl Line {
                 self.silence.as_mut().reset(Instant::now() + silence);
             }
             Poll::Pending
-        })
-        .await
+        };
+        poll_fn(|context| self.wakeups.poll(context, &mut poll)).await
     }
 
     /// Something was heard: the replica may be silent for so long from now on.
@@ -286,11 +294,23 @@ impl Line {
         self.silence.as_mut().reset(Instant::now() + silence);
     }
 
-    /// Reads and writes what can be: nothing else moves the line. Ready when the replica has been silent for
-    /// too long.
-    pub fn drive(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        drive(&mut self.connection, context);
-        self.silence.as_mut().poll(context)
+    /// The next frame of the answer on this line. Nothing else reads from the replica.
+    pub fn poll_frame(
+        &mut self,
+        body: &mut Incoming,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
+        self.wakeups.poll(context, |context| {
+            let mut next = Pin::new(&mut *body).poll_frame(context);
+            if next.is_pending() {
+                drive(&mut self.connection, context);
+                next = Pin::new(&mut *body).poll_frame(context);
+            }
+            if next.is_pending() && self.silence.as_mut().poll(context).is_ready() {
+                return Poll::Ready(Some(Err(BrokenOff)));
+            }
+            next.map_err(|_| BrokenOff)
+        })
     }
 }
 

@@ -31,8 +31,8 @@ const HELD_FOR: Duration = Duration::from_secs(5);
 const HELD_WHILE_IT_WAKES: Duration = Duration::from_secs(60);
 /// Replicas that one request is sent to at most: when so many refuse, the next would too.
 const MOST_TRIES: usize = 4;
-/// Headers of one request.
-pub const MOST_HEADERS: usize = 100;
+/// Headers of one request. In HTTP/1.1 hyper has the same limit by default.
+const MOST_HEADERS: usize = 100;
 
 /// Answers a request.
 pub async fn answer(
@@ -41,7 +41,7 @@ pub async fn answer(
     stranger: &Stranger,
     request: Request<Incoming>,
 ) -> Response<Answer> {
-    let id = request_id(request.headers(), || shared.request_id());
+    let mut id = request_id(request.headers(), || shared.request_id());
     let (mut parts, body) = request.into_parts();
     let is_http2 = parts.version == Version::HTTP_2;
     if is_http2 {
@@ -52,10 +52,9 @@ pub async fn answer(
         false => Exchange::begin(shared, origin, stranger, &parts, &id, body).await,
     };
     let mut answer = answered.unwrap_or_else(Refusal::answer);
-    let headers = answer.headers_mut();
-    if !headers.contains_key(REQUEST_ID) {
-        headers.insert(REQUEST_ID, id);
-    }
+    // Keeps a value that never recurs out of the compression table of HTTP/2.
+    id.set_sensitive(true);
+    answer.headers_mut().entry(REQUEST_ID).or_insert(id);
     // hyper leaves the body out by itself only in HTTP/1.1.
     if is_http2 && parts.method == Method::HEAD {
         *answer.body_mut() = Answer::Whole(Bytes::new());
@@ -288,14 +287,12 @@ impl Drop for Wait<'_> {
 /// What a replica is asked for: by default a prediction, and for whoever only looks, how to ask for one.
 fn path(asked: &Asked<'_>, parts: &Parts) -> Result<PathAndQuery, Refusal> {
     let reads = parts.method == Method::GET || parts.method == Method::HEAD;
-    let rest = match asked.rest {
-        "" if reads => "/openapi.json",
-        "" => "/predict",
-        rest => rest,
-    };
-    let path = match parts.uri.query() {
-        Some(query) => PathAndQuery::try_from(format!("{rest}?{query}")),
-        None => PathAndQuery::try_from(rest),
+    let default = if reads { "/openapi.json" } else { "/predict" };
+    let path = match (asked.rest, parts.uri.query()) {
+        ("", None) => Ok(PathAndQuery::from_static(default)),
+        ("", Some(query)) => PathAndQuery::try_from(format!("{default}?{query}")),
+        (rest, None) => PathAndQuery::try_from(rest),
+        (rest, Some(query)) => PathAndQuery::try_from(format!("{rest}?{query}")),
     };
     path.map_err(|_| Refusal::path(parts.uri.path()))
 }

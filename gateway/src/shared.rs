@@ -2,7 +2,7 @@
 
 use crate::GatewayConfig;
 use crate::coordinator::Coordinator;
-use crate::core::{Allowance, Asked, Callers, Routing, Way};
+use crate::core::{Allowance, Asked, Callers, Routing, Way, numbered_request_id};
 use crate::lines::{Endpoint, Lines};
 use crate::refusals::Refusal;
 use http::HeaderValue;
@@ -155,8 +155,7 @@ impl Shared {
     /// A name for a request that came without one.
     pub fn request_id(&self) -> HeaderValue {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
-        let id = format!("{}-{number:x}", self.name);
-        HeaderValue::try_from(id).unwrap_or(HeaderValue::from_static("unnamed"))
+        numbered_request_id(&self.name, number)
     }
 
     /// From now on connections end with their next answer, and whoever asks for its health hears so.

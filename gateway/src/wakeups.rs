@@ -90,7 +90,7 @@ impl Wakeups {
     }
 }
 
-/// Runs a future that is seldom woken in a task that is woken often.
+/// Runs a future as a part of its task, with a waker of its own.
 pub async fn when_woken<F: Future>(future: F) -> F::Output {
     let (wakeups, mut future) = (Wakeups::new(), pin!(future));
     poll_fn(|context| wakeups.poll(context, |context| future.as_mut().poll(context))).await

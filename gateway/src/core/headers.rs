@@ -1,5 +1,6 @@
 //! Which headers pass: those between two neighbours stay there, and the caller's token stays here.
 
+use bytes::Bytes;
 use http::Uri;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
@@ -25,6 +26,17 @@ pub struct Origin {
 pub fn request_id(given: &HeaderMap, make: impl FnOnce() -> HeaderValue) -> HeaderValue {
     let given = given.get(REQUEST_ID).filter(|value| is_request_id(value));
     given.cloned().unwrap_or_else(make)
+}
+
+/// `GATEWAY-NUMBER`, with the number in hexadecimal. Written by hand: `format!` took 2 % of a request's instructions.
+pub fn numbered_request_id(gateway: &str, number: u64) -> HeaderValue {
+    let digits = number.max(1).ilog2() / 4 + 1;
+    let mut id = Vec::with_capacity(gateway.len() + 32);
+    id.extend_from_slice(gateway.as_bytes());
+    id.push(b'-');
+    let digit = |place: u32| b"0123456789abcdef"[(number >> (4 * place)) as usize % 16];
+    id.extend((0..digits).rev().map(digit));
+    HeaderValue::from_maybe_shared(Bytes::from(id)).unwrap_or(HeaderValue::from_static("unnamed"))
 }
 
 /// Rewrites the headers of an HTTP/2 request as HTTP/1.1 needs them (RFC 9113, 8.2.3 and 8.3.1): the authority as `host`,
@@ -79,7 +91,7 @@ pub fn to_replica(given: &HeaderMap, origin: &Origin, id: HeaderValue) -> Header
         None => origin.address.clone(),
         Some(before) => {
             let chain = [before.as_bytes(), b", ", origin.address.as_bytes()].concat();
-            HeaderValue::from_maybe_shared(bytes::Bytes::from(chain))
+            HeaderValue::from_maybe_shared(Bytes::from(chain))
                 .unwrap_or_else(|_| origin.address.clone())
         }
     };
@@ -93,6 +105,10 @@ pub fn to_replica(given: &HeaderMap, origin: &Origin, id: HeaderValue) -> Header
 
 /// Leaves in a replica's answer what is for the caller.
 pub fn to_caller(headers: &mut HeaderMap) {
+    // Most answers have none, and one pass over a few names is cheaper than a lookup for each of these.
+    if !headers.keys().any(is_between_neighbours) {
+        return;
+    }
     if let Some(named) = headers.remove(header::CONNECTION) {
         let one = HeaderMap::from_iter([(header::CONNECTION, named)]);
         remove_named(headers, &one);
@@ -114,6 +130,10 @@ fn remove_named(headers: &mut HeaderMap, message: &HeaderMap) {
     for value in message.get_all(header::CONNECTION) {
         for name in value.as_bytes().split(|byte| *byte == b',') {
             let name = name.trim_ascii();
+            // What nearly every client sends. That header is removed in any case.
+            if name.eq_ignore_ascii_case(b"keep-alive") {
+                continue;
+            }
             // Whoever names these wants to have a message misread.
             let is_needed = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE];
             if let Ok(name) = HeaderName::from_bytes(name)
@@ -198,6 +218,13 @@ mod tests {
             let headers = HeaderMap::from_iter(headers);
             let id = request_id(&headers, || HeaderValue::from_static("made"));
             assert_eq!(id, expected, "{given:?}");
+        }
+    }
+
+    #[test]
+    fn a_numbered_name_is_hexadecimal_without_leading_zeros() {
+        for number in [0, 1, 15, 16, 0xabc0, u64::MAX] {
+            assert_eq!(numbered_request_id("g", number), format!("g-{number:x}"));
         }
     }
 

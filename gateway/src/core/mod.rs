@@ -20,7 +20,9 @@ pub use activity::{Activity, Mark};
 pub use address::Asked;
 pub use allowance::Allowance;
 pub use callers::{Caller, Callers, Known, TokenHash, Verdict};
-pub use headers::{Origin, REQUEST_ID, from_http2, request_id, to_caller, to_replica};
+pub use headers::{
+    Origin, REQUEST_ID, from_http2, numbered_request_id, request_id, to_caller, to_replica,
+};
 pub use health::Heard;
 pub use repeating::{Failure, may_be_repeated};
 pub use routing::{Ending, NoWay, Routing, Ticket, Tried, Way};

@@ -140,6 +140,11 @@ async fn heads_without_end_are_refused() {
         running.caller.ask(request(20_000)).await.unwrap().replica(),
         "a"
     );
+    let many = (0..100).fold(Request::get("/healthz"), |head, _| {
+        head.header("x-one", "1")
+    });
+    let heard = running.caller.ask(many.body(Body::empty()).unwrap()).await;
+    assert_eq!(heard.unwrap().status, 431);
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     let head = format!(
         "POST /churn HTTP/1.1\r\nhost: a\r\nx-much: {}",

@@ -1,0 +1,96 @@
+//! The threads that serve callers, each with a runtime of its own.
+//!
+//! A caller's connection stays on one thread and uses that thread's connections to replicas. So a request never waits for
+//! another thread to be woken, and its state stays in one processor's cache.
+
+use std::cell::Cell;
+use std::io;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, LazyLock};
+use tokio::runtime::{Builder, Handle};
+use tokio::task::JoinSet;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// All threads share the lock of the routing, so more would mostly wait for it.
+const MOST_THREADS: usize = 16;
+
+thread_local! {
+    static NUMBER: Cell<usize> = const { Cell::new(0) };
+}
+
+/// How many threads a gateway has: one for each processor.
+pub fn count() -> usize {
+    static COUNT: LazyLock<usize> = LazyLock::new(|| {
+        let processors = std::thread::available_parallelism();
+        processors.map_or(1, NonZeroUsize::get).min(MOST_THREADS)
+    });
+    *COUNT
+}
+
+/// Which of them this is; 0 on any other thread.
+pub fn current() -> usize {
+    NUMBER.get()
+}
+
+/// The running threads. They end, with all their tasks, when this is dropped.
+pub struct Threads {
+    threads: Vec<Thread>,
+    _stop: DropGuard,
+}
+
+struct Thread {
+    runtime: Handle,
+    /// Each task holds a clone, so that the reference count is the thread's load.
+    load: Arc<()>,
+}
+
+impl Threads {
+    /// Starts them.
+    ///
+    /// # Errors
+    ///
+    /// The process may have no more threads or files.
+    pub fn start() -> io::Result<Self> {
+        let stops = CancellationToken::new();
+        let stop = stops.clone().drop_guard();
+        let threads = (0..count()).map(|number| Thread::start(number, stops.clone()));
+        Ok(Self {
+            threads: threads.collect::<io::Result<_>>()?,
+            _stop: stop,
+        })
+    }
+
+    /// Spawns a task on the thread that has the fewest.
+    pub fn spawn(&self, tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
+        let threads = self.threads.iter();
+        let thread = threads.min_by_key(|thread| Arc::strong_count(&thread.load));
+        let thread = thread.expect("there is at least one thread");
+        let load = Arc::clone(&thread.load);
+        let task = async move {
+            task.await;
+            drop(load);
+        };
+        tasks.spawn_on(task, &thread.runtime);
+    }
+}
+
+impl Thread {
+    fn start(number: usize, stops: CancellationToken) -> io::Result<Self> {
+        // The runtime is built on its thread: if that could not be started, dropping the runtime here would panic.
+        let (sender, started) = std::sync::mpsc::channel();
+        let run = move || match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                NUMBER.set(number);
+                let _ = sender.send(Ok(runtime.handle().clone()));
+                runtime.block_on(stops.cancelled());
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        };
+        let name = format!("gateway-{number}");
+        std::thread::Builder::new().name(name).spawn(run)?;
+        Ok(Self {
+            runtime: started.recv().map_err(io::Error::other)??,
+            load: Arc::default(),
+        })
+    }
+}
