@@ -57,8 +57,7 @@ class Asking:
     def _told(self, error: Exception) -> PlatformError:
         if not isinstance(error, _http.Refused):
             return Unanswered(f"no answer from the platform at {self._server.url}: {error}")
-        allowed = error.body.get("allowed")
-        return PlatformError(error.message + (f"; allowed: {allowed}" if allowed else ""))
+        return PlatformError(error.with_allowed())
 
 
 def _client(server: Server) -> _http.Client:

@@ -45,6 +45,11 @@ class Refused(Exception):
         self.message = message
         self.body = body
 
+    def with_allowed(self) -> str:
+        """The message, and what the server says is allowed."""
+        allowed = self.body.get("allowed")
+        return self.message + (f"; allowed: {allowed}" if allowed else "")
+
 
 def _address(url: str) -> tuple[bool, str, Optional[int], str]:
     """Whether by TLS, host, port and path of a URL."""

@@ -32,8 +32,7 @@ class Refusal(PlatformError):
     """The platform has said no."""
 
     def __init__(self, refused: _http.Refused) -> None:
-        allowed = refused.body.get("allowed")
-        super().__init__(refused.message + (f"; allowed: {allowed}" if allowed else ""))
+        super().__init__(refused.with_allowed())
         self.status = refused.status
 
 
