@@ -7,8 +7,9 @@ import threading
 
 import pytest
 
+from engineersofai_platform.server import calls as calls_module
 from engineersofai_platform.server.answering import Answering
-from engineersofai_platform.server.calls import Calls
+from engineersofai_platform.server.calls import Calls, Left
 from engineersofai_platform.server.model import PREDICTIONS, Model
 
 numpy = pytest.importorskip("numpy", reason="numpy is not installed")
@@ -68,6 +69,35 @@ def test_all_that_waits_is_answered_by_the_next_call():
     answers = ask_all(sums, requests)
     assert answers == [[place + 1.0] * (1 + place % 3) for place in range(20)]
     assert sums.calls == [1, sum(map(len, requests)) - 1]
+
+
+def test_the_rows_of_a_caller_who_has_left_never_reach_the_model(monkeypatch):
+    monkeypatch.setattr(calls_module, "WATCHED_AFTER_SECONDS", 0)
+    sums = Sums()
+    model = model_of(sums.predict, [[1.0, 2.0]])
+
+    async def run():
+        calls, has_left = Calls(model, 1), asyncio.Event()
+
+        def ask(rows, leaves):
+            part = model.taken.read(rows)
+            asked = calls.ask(part, len(rows), lambda told: told[PREDICTIONS].tolist(), leaves=leaves)
+            return asyncio.ensure_future(asked)
+
+        begun = ask([[1.0, 1.0]], has_left.wait)
+        while not sums.begun.is_set():
+            await asyncio.sleep(0)
+        gone, staying = ask([[2.0, 2.0]] * 5, has_left.wait), ask([[3.0, 3.0]] * 2, asyncio.Event().wait)
+        has_left.set()
+        while not any(one.has_left for one in calls._waiting):
+            await asyncio.sleep(0)
+        sums.goes.set()
+        with pytest.raises(Left):
+            await gone
+        return await asyncio.gather(begun, staying)
+
+    assert asyncio.run(run()) == [[2.0], [6.0, 6.0]]
+    assert sums.calls == [1, 2]
 
 
 def test_a_row_that_the_model_does_not_take_fails_its_own_request_alone():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from .._errors import PlatformError
+from . import forests
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -82,6 +83,7 @@ def method_of(model: Any) -> Predict:
 
 def of_object(model: Any) -> Answering:
     """A model of scikit-learn, or an object of somebody's own."""
+    forests.shorten(model)
     return Answering(
         method_of(model),
         model,

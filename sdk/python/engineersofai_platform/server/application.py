@@ -19,7 +19,7 @@ from .._signature import plain
 from .._version import __version__
 from . import inputs, labels, openai, tensors
 from .bodies import TooLarge, UnknownEncoding, parsed, unpacked
-from .calls import Calls
+from .calls import Calls, Left
 from .inputs import Refused
 from .model import PREDICTIONS, PROBABILITIES
 from .watch import Recording, Watch
@@ -118,7 +118,8 @@ class Serving:
         with self._held() as held:
             part, asked = (await self._made(request, taken, held))[0]
             assert self.calls is not None
-            return await self.calls.ask(part, len(asked.rows), asked.finish, asked.outputs)
+            # The body is read, so the next message says that the caller has gone.
+            return await self.calls.ask(part, len(asked.rows), asked.finish, asked.outputs, request.receive)
 
     async def made(self, request: Request, make: Callable[[Model, Any], Any]) -> tuple[Any, Model]:
         """What `make` makes of a request's body, and the model that it was made for."""
@@ -363,7 +364,7 @@ def _answered(serving: Serving, path: str, answer: Answer) -> Answer:
                 response = failed(str(error), 413)
             except UnknownEncoding as error:
                 response = failed(str(error), 415, {"accept-encoding": "gzip, deflate"})
-            except ClientDisconnect:
+            except (ClientDisconnect, Left):
                 # Nobody hears it, and it is no failure of the model's.
                 response = Response(status_code=499)
             except Unavailable as error:

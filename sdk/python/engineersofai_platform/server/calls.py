@@ -18,11 +18,19 @@ from .model import PREDICTIONS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
+    from collections.abc import Awaitable, Callable
+    from typing import Any, Optional
 
     from .language import Text, Written
     from .model import Model
+
+
+# Most requests are answered sooner, and watching a connection costs more than a row does.
+WATCHED_AFTER_SECONDS = 0.25
+
+
+class Left(Exception):
+    """The caller has gone while the request waited."""
 
 
 class _Asked:
@@ -43,6 +51,13 @@ class _Asked:
         self.writing: dict[str, Any] | None = None
         self.result: Any = None
         self.error: BaseException | None = None
+        self.has_left = False
+
+    def watch(self, leaves: Callable[[], Awaitable[Any]]) -> None:
+        """Notes when the caller has gone. The request still waits for its turn, so that a model that hangs is noticed."""
+        watching = asyncio.ensure_future(leaves())
+        watching.add_done_callback(lambda _: setattr(self, "has_left", True))
+        self.future.add_done_callback(lambda _: watching.cancel())
 
 
 def _tell(answered: list[_Asked]) -> None:
@@ -72,10 +87,25 @@ class Calls:
             threading.Thread(target=self._loop, name="model", daemon=True).start()
 
     async def ask(
-        self, part: Any, rows: int, finish: Callable[[dict[str, Any]], Any], outputs: tuple[str, ...] = (PREDICTIONS,)
+        self,
+        part: Any,
+        rows: int,
+        finish: Callable[[dict[str, Any]], Any],
+        outputs: tuple[str, ...] = (PREDICTIONS,),
+        leaves: Optional[Callable[[], Awaitable[Any]]] = None,
     ) -> Any:
-        """What `finish` makes of the answers to these rows, by the names of the outputs."""
-        return await self._wait_for(_Asked(part, rows, outputs, finish, (outputs, self._model.taken.shape_of(part))))
+        """What `finish` makes of the answers to these rows, by the names of the outputs.
+
+        `leaves` returns when the caller has gone: rows that still wait then are not given to the model.
+        """
+        asked = _Asked(part, rows, outputs, finish, (outputs, self._model.taken.shape_of(part)))
+        if leaves is None:
+            return await self._wait_for(asked)
+        timer = asked.loop.call_later(WATCHED_AFTER_SECONDS, asked.watch, leaves)
+        try:
+            return await self._wait_for(asked)
+        finally:
+            timer.cancel()
 
     async def write(self, texts: list[Text], options: dict[str, Any]) -> list[Written]:
         """What a language model writes after some prompts."""
@@ -106,7 +136,7 @@ class Calls:
                 while not self._waiting:
                     self._changed.wait()
                 taken = self._take()
-            self._answer(taken)
+            self._answer_who_stayed(taken)
             self.ended = time.monotonic()
             with contextlib.suppress(RuntimeError):
                 # The loop is closed when the server has ended.
@@ -140,6 +170,16 @@ class Calls:
         language = self._model.answering.language
         assert language is not None
         return {PREDICTIONS: language.write([text for part in parts for text in part], first.writing)}
+
+    def _answer_who_stayed(self, taken: list[_Asked]) -> None:
+        stayed = []
+        for one in taken:
+            if one.has_left:
+                one.error = Left()
+            else:
+                stayed.append(one)
+        if stayed:
+            self._answer(stayed)
 
     def _answer(self, taken: list[_Asked]) -> None:
         try:

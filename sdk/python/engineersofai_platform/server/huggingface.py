@@ -13,6 +13,7 @@ from . import media, questions
 from .answering import Answering
 from .columns import Refused, kind_of
 from .language import Language
+from .lengths import by_length
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,9 +23,11 @@ if TYPE_CHECKING:
 # memory that the model was not tried with. Networks look at no more than the first few hundred words.
 MOST_AT_ONCE, MOST_CHARACTERS, LONGEST_CHARACTERS = 64, 16_384, 2_048
 SOUND_TASKS = {"automatic-speech-recognition", "audio-classification", "zero-shot-audio-classification"}
+CLASSIFYING_TASKS = {"text-classification", "sentiment-analysis"}
 # Tasks whose rows may go through the network at once, if that is found to answer alike.
 ALIKE_TASKS = {
-    *("text-classification", "sentiment-analysis", "token-classification", "ner", "fill-mask"),
+    *CLASSIFYING_TASKS,
+    *("token-classification", "ner", "fill-mask"),
     *("image-classification", "image-feature-extraction"),
 }
 CHAT = 'a conversation such as [{"role": "user", "content": "..."}]'
@@ -193,6 +196,8 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Answering] = None) -> 
         size = 1
         if together > 1:
             size = _at_once(rows, together) if language is None else language.most_at_once(rows)
+        if size > 1 and task in CLASSIFYING_TASKS and pipeline.device.type == "cpu" and set(map(type, rows)) == {str}:
+            return media.written(by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts))))
         answers = pipeline(rows, batch_size=size) if size > 1 else pipeline(rows)
         # Some answer a list of one as if it were none.
         return media.written(answers if isinstance(answers, list) and len(answers) == len(rows) else [answers])
@@ -277,12 +282,17 @@ def _network(model: Any, tokenizer: Any, pictures: Any, device: str) -> Answerin
             return states({name: torch.as_tensor(numpy.asarray(numbers)) for name, numbers in given.items()})
         if tokenizer is None:
             raise Refused("the model was registered without a tokenizer: it takes token ids, and no text")
-        texts, answers = list(inputs), []
+        texts = list(inputs)
         # Without a token for padding, texts of different lengths cannot go through at once.
         size = _at_once(texts, MOST_AT_ONCE) if tokenizer.pad_token is not None else 1
-        for place in range(0, len(texts), size):
-            part = tokenizer(texts[place : place + size], padding=size > 1, truncation=True, return_tensors="pt")
-            answers.append(states(part))
+
+        def answer(part: list[str]) -> Any:
+            return states(tokenizer(part, padding=size > 1, truncation=True, return_tensors="pt"))
+
+        # Other networks answer for each token, so that their answers are as long as the longest text beside them.
+        if device == "cpu" and type(model).__name__.endswith("ForSequenceClassification"):
+            return by_length(texts, size, answer)
+        answers = [answer(texts[place : place + size]) for place in range(0, len(texts), size)]
         if len(answers) == 1:
             return answers[0]
         return [row for part in answers for row in (part if isinstance(part, list) else part.tolist())]

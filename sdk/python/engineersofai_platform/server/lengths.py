@@ -1,0 +1,43 @@
+"""Which texts go through a network together.
+
+A network computes every text of a batch as if it were as long as the longest. On a processor that padding is paid in
+full, so texts of like length go together, as far as that saves more than another pass costs.
+"""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+# A pass reads all weights once, however little it computes. On a processor that takes as long as computing so many
+# characters.
+PASS_CHARACTERS = 60
+
+
+def groups(lengths: list[int], most: int) -> list[list[int]]:
+    """The positions of texts of these lengths in groups of at most `most`, at the least cost of all passes together."""
+    order = sorted(range(len(lengths)), key=lengths.__getitem__)
+    # For the first so many in that order: their least cost, and where the last of their groups begins.
+    best = [(0, 0)]
+    for end, longest in enumerate(order, 1):
+        starts = range(max(0, end - most), end)
+        best.append(
+            min((best[start][0] + PASS_CHARACTERS + (end - start) * lengths[longest], start) for start in starts)
+        )
+    found, end = [], len(order)
+    while end:
+        start = best[end][1]
+        found.append(order[start:end])
+        end = start
+    return found
+
+
+def by_length(texts: list[str], most: int, answer: Callable[[list[str]], Any]) -> list[Any]:
+    """The answers to texts in their order, asked for group by group."""
+    answers: list[Any] = [None] * len(texts)
+    for group in groups([len(text) for text in texts], most):
+        for position, one in zip(group, answer([texts[position] for position in group])):
+            answers[position] = one
+    return answers
