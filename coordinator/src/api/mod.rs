@@ -36,6 +36,7 @@ mod lines;
 mod logins;
 mod logs;
 mod media;
+mod methods;
 mod missing;
 mod mlflow;
 mod notifications;

@@ -1,11 +1,12 @@
 //! Operations by method and path: what answers them, who may call them, and what the API's description says of them.
 
 use super::App;
+use super::methods::on;
 use super::openapi::Types;
 use super::openapi::handlers::Described;
 use axum::Router;
 use axum::handler::Handler;
-use axum::routing::{MethodFilter, on};
+use axum::routing::MethodFilter;
 use coordinator_core::model::Role;
 
 /// Who may call an operation. Handlers enforce it, and a test asks each operation as every role.
@@ -61,7 +62,6 @@ impl Routes {
     pub fn on<H, T, D>(mut self, method: MethodFilter, handler: H, operation: Operation) -> Self
     where
         H: Handler<T, App> + Described<D>,
-        T: 'static,
     {
         self.router = self.router.route(operation.path, on(method, handler));
         self.operations.push((operation, H::describe));

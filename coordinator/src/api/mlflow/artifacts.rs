@@ -10,12 +10,12 @@ use super::runs::{self, ById, find, find_own};
 use super::{logged_models, traces};
 use crate::api::auth::Call;
 use crate::api::media::media_type;
+use crate::api::methods::{delete, get, put};
 use crate::api::{App, LARGEST_BLOB_BYTES};
 use axum::body::Body;
 use axum::extract::{Path, Request};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use axum::{Json, Router};
 use coordinator_tracking::{Artifact, Edits, Which};
 use futures::TryStreamExt as _;
@@ -29,7 +29,10 @@ const KIND: &str = "file";
 pub fn router() -> Router<App> {
     Router::new()
         .route("/artifacts", get(list))
-        .route("/artifacts/{*path}", get(read).put(write).delete(remove))
+        .route(
+            "/artifacts/{*path}",
+            get(read).merge(put(write)).merge(delete(remove)),
+        )
         .fallback(async || Failure::no_endpoint())
 }
 

@@ -21,10 +21,10 @@ mod traces;
 mod versions;
 
 use super::{ApiError, App};
+use crate::api::methods::{delete, get, patch, post};
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{delete, get, patch, post};
 use axum::{Router, middleware};
 use error::Failure;
 
@@ -72,7 +72,7 @@ fn of_experiments() -> Router<App> {
         .route("/experiments/create", post(experiments::create))
         .route("/experiments/get", get(experiments::show))
         .route("/experiments/get-by-name", get(experiments::by_name))
-        .route("/experiments/search", get(search).post(search))
+        .route("/experiments/search", get(search).merge(post(search)))
         .route("/experiments/update", post(experiments::rename))
         .route("/experiments/delete", post(experiments::delete))
         .route("/experiments/restore", post(experiments::restore))
@@ -109,8 +109,8 @@ fn of_runs() -> Router<App> {
 fn of_logged_models() -> Router<App> {
     use logged_models as models;
     let one = get(models::show)
-        .patch(models::finalize)
-        .delete(models::delete);
+        .merge(patch(models::finalize))
+        .merge(delete(models::delete));
     Router::new()
         .route("/logged-models", post(models::create))
         .route("/logged-models/search", post(models::search))
@@ -130,8 +130,8 @@ fn of_logged_models() -> Router<App> {
 fn of_models() -> Router<App> {
     let latest = versions::latest;
     let alias = get(versions::by_alias)
-        .post(registry::set_alias)
-        .delete(registry::delete_alias);
+        .merge(post(registry::set_alias))
+        .merge(delete(registry::delete_alias));
     Router::new()
         .route("/registered-models/create", post(registry::create))
         .route("/registered-models/get", get(registry::show))
@@ -147,7 +147,7 @@ fn of_models() -> Router<App> {
         .route("/registered-models/alias", alias)
         .route(
             "/registered-models/get-latest-versions",
-            get(latest).post(latest),
+            get(latest).merge(post(latest)),
         )
         .route("/model-versions/create", post(versions::create))
         .route("/model-versions/get", get(versions::show))
@@ -167,7 +167,7 @@ fn of_models() -> Router<App> {
 }
 
 fn of_traces() -> Router<App> {
-    let assessment = patch(traces::change_assessment).delete(traces::delete_assessment);
+    let assessment = patch(traces::change_assessment).merge(delete(traces::delete_assessment));
     Router::new()
         .route("/traces", post(traces::start))
         .route("/traces/search", post(traces::search))
@@ -176,7 +176,7 @@ fn of_traces() -> Router<App> {
         .route("/traces/{trace_id}", get(traces::show))
         .route(
             "/traces/{trace_id}/tags",
-            patch(traces::set_tag).delete(traces::delete_tag),
+            patch(traces::set_tag).merge(delete(traces::delete_tag)),
         )
         .route("/traces/{trace_id}/assessments", post(traces::assess))
         .route("/traces/{trace_id}/assessments/{assessment_id}", assessment)
