@@ -1,9 +1,12 @@
 //! Ids and names. A name is checked where it enters, and is then known to be harmless in a path, a
 //! URL, a label and a terminal.
 
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// A name or id outside its grammar.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,18 +33,90 @@ pub fn is_name(text: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(byte))
 }
 
+/// The text of a name. Names are the keys of the state's maps, and comparing them as strings took a third of a plan's time.
+/// So the first bytes are kept as numbers too, which order as the text does and are compared without following a pointer.
+#[derive(Clone)]
+struct Text {
+    head: (u64, u64),
+    whole: Arc<str>,
+}
+
+impl Text {
+    const HEAD_BYTES: usize = 16;
+
+    fn new(text: &str) -> Self {
+        // No name has a zero byte, so a shorter name goes before a longer one that begins with it.
+        let mut bytes = text.bytes().chain(std::iter::repeat(0));
+        let mut word = || {
+            bytes
+                .by_ref()
+                .take(8)
+                .fold(0, |word, byte| word << 8 | u64::from(byte))
+        };
+        Self {
+            head: (word(), word()),
+            whole: text.into(),
+        }
+    }
+}
+
+impl Ord for Text {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        match self.head.cmp(&other.head) {
+            Ordering::Equal if self.whole.len() >= Self::HEAD_BYTES => self.whole.cmp(&other.whole),
+            order => order,
+        }
+    }
+}
+
+impl PartialOrd for Text {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Text {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Text {}
+
+impl Hash for Text {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.whole.hash(hasher);
+    }
+}
+
+/// As a string: audit entries of earlier releases hash this text.
+impl fmt::Debug for Text {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.whole.fmt(formatter)
+    }
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.whole)
+    }
+}
+
 macro_rules! name_type {
     ($(#[$documentation:meta])* $name:ident, $kind:literal) => {
         $(#[$documentation])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
         #[serde(transparent)]
-        pub struct $name(std::sync::Arc<str>);
+        pub struct $name(Text);
 
         impl $name {
             /// Checks the grammar. Errors name the value and what is allowed.
             pub fn new(text: &str) -> Result<Self, InvalidName> {
                 if is_name(text) {
-                    Ok(Self(text.into()))
+                    Ok(Self(Text::new(text)))
                 } else {
                     Err(InvalidName { kind: $kind, given: text.to_owned(), allowed: NAME_GRAMMAR })
                 }
@@ -49,13 +124,13 @@ macro_rules! name_type {
 
             /// The text.
             pub fn as_str(&self) -> &str {
-                &self.0
+                &self.0.whole
             }
         }
 
         impl fmt::Display for $name {
             fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                formatter.write_str(&self.0)
+                formatter.write_str(self.as_str())
             }
         }
 
@@ -68,7 +143,7 @@ macro_rules! name_type {
 
         impl std::borrow::Borrow<str> for $name {
             fn borrow(&self) -> &str {
-                &self.0
+                &self.0.whole
             }
         }
 
@@ -109,21 +184,21 @@ name_type!(
 impl TenantName {
     /// The tenant that exists from the first day.
     pub fn default_tenant() -> Self {
-        Self("default".into())
+        Self(Text::new("default"))
     }
 }
 
 impl PoolName {
     /// The pool that exists from the first day.
     pub fn default_pool() -> Self {
-        Self("default".into())
+        Self(Text::new("default"))
     }
 }
 
 impl NodeName {
     /// Stands where no one node is meant.
     pub fn any() -> Self {
-        Self("any".into())
+        Self(Text::new("any"))
     }
 }
 
@@ -218,6 +293,31 @@ pub struct MemberKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_compare_as_their_text_does() {
+        let texts = [
+            "a",
+            "a-",
+            "b",
+            "node-000",
+            "node-0001",
+            "gpu-node-000001",
+            "gpu-node-0000012",
+            "gpu-node-0000012a",
+            "gpu-node-0000012b",
+            "gpu-node-0000013",
+        ];
+        let name = |text| NodeName::new(text).expect("a good name");
+        for (one, other) in texts
+            .iter()
+            .flat_map(|one| texts.map(|other| (*one, other)))
+        {
+            assert_eq!(name(one).cmp(&name(other)), one.cmp(other), "{one} {other}");
+            assert_eq!(name(one) == name(other), one == other, "{one} {other}");
+        }
+        assert_eq!(format!("{:?}", name("a")), r#"NodeName("a")"#);
+    }
 
     #[test]
     fn names_keep_to_their_grammar() {
