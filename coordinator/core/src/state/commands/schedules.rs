@@ -297,7 +297,10 @@ impl Applied for ChangeSchedule {
     fn apply(&self, state: &mut State, actor: &str) -> Outcome {
         let (now_us, name) = (state.time_us, &self.key.name);
         let access = state.owners_role(state.schedule(&self.key)?, now_us);
-        let inability = state.must_pause(state.schedule(&self.key)?, now_us);
+        let inability = match self.change {
+            ScheduleChange::PauseIfUnable => state.must_pause(state.schedule(&self.key)?, now_us),
+            _ => None,
+        };
         let schedule = state.schedule_mut(&self.key)?;
         match &self.change {
             ScheduleChange::Pause { reason } => {
