@@ -16,6 +16,10 @@ use serde_json::{Map, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// The same as in `platform`, for what is measured in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A number that no call of this process has had, for keys that are used once.
 pub fn next_key() -> u64 {
     static KEYS: AtomicU64 = AtomicU64::new(0);

@@ -29,6 +29,9 @@ use clap::{CommandFactory, Parser};
 use output::{Colour, Printer};
 use std::process::ExitCode;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let arguments = match commands::settings::expand(std::env::args_os().collect()) {
         Ok(arguments) => arguments,

@@ -23,7 +23,7 @@ fn a_thousand_seeds_keep_every_invariant() {
         println!("{line}");
     }
     panic!(
-        "seed {seed}: {:?}\nsee it again with: cargo run --package platform-simulator -- --seed {seed}",
+        "seed {seed}: {:?}\nsee it again with: cargo run --profile test --package platform-simulator -- --seed {seed}",
         failed.violation
     );
 }
