@@ -127,6 +127,10 @@ pub fn report(report: &proto::MemberReport) -> Option<MemberReport> {
 /// The user's variables, and what a run's part in an array adds to them.
 fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
     let mut variables = run.spec.environment.clone();
+    if let Some(threads) = replica_threads(state, run) {
+        let variable = variables.entry("OMP_NUM_THREADS".to_owned());
+        variable.or_insert_with(|| threads.to_string());
+    }
     let Some(element) = &run.element else {
         return variables;
     };
@@ -140,6 +144,18 @@ fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
         set("PLATFORM_SWEEP", serde_json::json!(parameters).to_string());
     }
     variables
+}
+
+/// Threads for the libraries of a model: one for each core that its replica has reserved, or that it has of a node too small
+/// for reservations. By themselves they start one for each core of the machine, and those of all replicas then compete.
+fn replica_threads(state: &State, run: &Run) -> Option<u64> {
+    run.spec.serving.as_ref()?;
+    let share_milli = run.spec.cpu_milli.or_else(|| {
+        let node = state.nodes().get(&run.live_members().next()?.node)?;
+        let replicas = state.policy().serving.replicas;
+        node.description.cpu_milli.checked_div(replicas.into())
+    })?;
+    Some((share_milli / 1000).max(1))
 }
 
 /// What the containers of a run's tenant may do beyond the default.
@@ -196,6 +212,9 @@ pub fn assignment(state: &State, key: MemberKey) -> Option<proto::Assignment> {
                 (StopReason::TimeSlice { claimant }, _) => format!(
                     "{claimant} has had less GPU time and goes first; this one goes on in its turn"
                 ),
+                (StopReason::Moved { claimant }, _) => {
+                    format!("it moves to another node, so that {claimant} fits on this one")
+                }
             },
         ),
     };

@@ -5,7 +5,7 @@
 
 /// The feature level of this program. A coordinator and an agent tell it each other, so that neither asks for what the other
 /// does not know.
-pub const FEATURE_LEVEL: u32 = 13;
+pub const FEATURE_LEVEL: u32 = 14;
 
 mod audit;
 mod events;

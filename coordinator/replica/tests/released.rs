@@ -175,6 +175,7 @@ fn runs(world: &mut World) {
         run: borrower,
         attempt: 1,
         claimant,
+        moves_to: None,
     }];
     world.accept(Command::Preempt(commands::Preempt { preemptions }));
     world.now_us += 3_600_000_000;

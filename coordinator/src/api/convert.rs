@@ -335,7 +335,8 @@ fn end_kind(attempt: &Attempt, end: &MemberEnd) -> String {
             StopReason::Preempted { .. }
             | StopReason::Reclaimed { .. }
             | StopReason::FairShare { .. }
-            | StopReason::TimeSlice { .. } => "preempted",
+            | StopReason::TimeSlice { .. }
+            | StopReason::Moved { .. } => "preempted",
         },
         (EndKind::Stopped, None) => "stopped",
     };

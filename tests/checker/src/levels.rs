@@ -1,29 +1,32 @@
-//! Where a pool takes those first that have had the least, runs of a tenant share time: who has passed
-//! into a later level gives way to who waits in an earlier one.
+//! Where a pool takes those first that have had the least, runs share time: who has passed into a later level gives way
+//! to who waits in an earlier one.
 
 use coordinator_core::model::{Attempt, PoolOrder, Run};
 use coordinator_core::state::State;
+use std::cmp::Ordering;
 
 /// GPU-microseconds at which the second of seven levels begins; each next begins at four times as much.
 const SECOND_LEVEL_GPU_US: u128 = 3_200 * 1_000_000;
 
-/// Whether a waiting run goes before a live one of its tenant and priority.
-pub fn goes_before(state: &State, waiting: &Run, live: &Run, now_us: u64) -> bool {
-    let pool = waiting
-        .spec
-        .pool
-        .as_ref()
-        .and_then(|pool| state.pools().get(pool));
-    let Some(pool) = pool.filter(|pool| pool.order == PoolOrder::LeastAttained) else {
-        return false;
+/// The feature level from which levels count between tenants too, and runs move.
+const ACROSS_TENANTS: u32 = 14;
+
+/// How the level of a waiting run compares with that of a live one; `None`: their pool does not share time.
+pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
+    let pool = state.pools().get(waiting.spec.pool.as_ref()?)?;
+    // Who has waited as long as the pool lets a run wait, in all, goes before every level. A run that waits is filed so
+    // by the next entry of the log.
+    let standing = |run: &Run, at_us: u64| {
+        let is_overdue = waited_us(run, at_us) >= pool.age_bound_ms.saturating_mul(1000);
+        (!is_overdue).then(|| level(run, at_us))
     };
-    // Who has waited as long as the pool lets a run wait, in all, goes before every level.
-    let is_overdue = |run: &Run| waited_us(run, now_us) >= pool.age_bound_ms.saturating_mul(1000);
-    match (is_overdue(waiting), is_overdue(live)) {
-        (_, true) => false,
-        (true, false) => true,
-        (false, false) => level(waiting, now_us) < level(live, now_us),
-    }
+    (pool.order == PoolOrder::LeastAttained)
+        .then(|| standing(waiting, state.time_us()).cmp(&standing(live, now_us)))
+}
+
+/// The same for runs of any tenants.
+pub fn compare_across(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
+    compare(state, waiting, live, now_us).filter(|_| state.rules() >= ACROSS_TENANTS)
 }
 
 fn waited_us(run: &Run, now_us: u64) -> u64 {
@@ -40,14 +43,15 @@ fn level(run: &Run, now_us: u64) -> usize {
     let attained = run
         .attempts
         .iter()
-        .map(|attempt| gpu_us(attempt, now_us))
-        .sum::<u128>();
+        .map(|attempt| gpu_milli_us(attempt, now_us))
+        .sum::<u128>()
+        / 1000;
     (0..6)
         .take_while(|passed| SECOND_LEVEL_GPU_US * 4_u128.pow(*passed) <= attained)
         .count()
 }
 
-fn gpu_us(attempt: &Attempt, now_us: u64) -> u128 {
+fn gpu_milli_us(attempt: &Attempt, now_us: u64) -> u128 {
     let members = attempt.members.iter().map(|member| {
         let held_us = member
             .released_us
@@ -57,7 +61,7 @@ fn gpu_us(attempt: &Attempt, now_us: u64) -> u128 {
             .devices
             .iter()
             .map(|grant| u128::from(grant.share_milli));
-        u128::from(held_us) * milli.sum::<u128>() / 1000
+        u128::from(held_us) * milli.sum::<u128>()
     });
     members.sum()
 }

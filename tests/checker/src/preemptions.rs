@@ -7,9 +7,10 @@ use crate::room::Ask;
 use crate::seats::Seats;
 use crate::tree::Tree;
 use crate::{Claims, Violation, levels};
-use coordinator_core::model::{Run, RunId, RunPhase, TenantName};
+use coordinator_core::model::{NodeName, Run, RunId, RunPhase, TenantName};
 use coordinator_core::scheduler::Plan;
 use coordinator_core::state::{Preemption, State};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One waiting run and those that the plan stops for it.
@@ -46,8 +47,11 @@ pub fn judge(
             .map(|group| group.claimant)
             .chain(claims.awaited.values().map(|(run, _)| *run))
             .filter(|other| other.id != claimant.id);
-        if let Some(why) = why_no_right(state, books, now_us, (claimant, victim), others, &stopped)
-        {
+        let why = match &preemption.moves_to {
+            Some(node) => why_no_move(state, books, now_us, (claimant, victim), node),
+            None => why_no_right(state, books, now_us, (claimant, victim), others, &stopped),
+        };
+        if let Some(why) = why {
             violations.push(Violation::NoRight {
                 run: victim.id,
                 claimant: claimant.id,
@@ -143,8 +147,34 @@ fn judge_form<'a>(
     Some((victim, claimant))
 }
 
+/// In a pool that shares time a run on one node moves for a larger one, if it has room elsewhere.
+fn why_no_move(
+    state: &State,
+    books: &Books<'_>,
+    now_us: u64,
+    (claimant, mover): (&Run, &Run),
+    to: &NodeName,
+) -> Option<String> {
+    let (asks, holds) = (
+        Ask::of(claimant, state.policy()),
+        Ask::of(mover, state.policy()),
+    );
+    let member_milli = asks.devices() * asks.share_milli();
+    let why = if levels::compare_across(state, claimant, mover, now_us).is_none() {
+        "its pool moves no runs"
+    } else if mover.spec.nodes > 1 || holds.total_milli() >= member_milli {
+        "it is no smaller than a member of the other"
+    } else if !holds.fitting(state, books).contains(&to) {
+        "it has no room where it is to go"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
+}
+
 /// Within a tenant a higher priority of a class that may takes, or an earlier level where the pool shares time;
-/// from another tenant the owner of what it borrows, and who has less of what is lent.
+/// from another tenant the owner of what it borrows, and who has less of what is lent; where the pool shares time, an
+/// earlier level has whatever is borrowed, and a later one nothing.
 /// Whoever stops is counted as gone, and whoever that is for as being there.
 fn why_no_right<'a>(
     state: &State,
@@ -159,8 +189,9 @@ fn why_no_right<'a>(
             return Some("its class stops nobody of its tenant".to_owned());
         }
         let (asks, holds) = (claimant.spec.priority, victim.spec.priority);
-        let may =
-            asks > holds || asks == holds && levels::goes_before(state, claimant, victim, now_us);
+        let may = asks > holds
+            || asks == holds
+                && levels::compare(state, claimant, victim, now_us) == Some(Ordering::Less);
         return (!may).then(|| format!("priority {asks} against {holds}"));
     }
     let pool = claimant.spec.pool.as_ref()?;
@@ -194,6 +225,7 @@ fn why_no_right<'a>(
         staying(model, name) + more.sum::<u64>()
     };
     let (owner, borrower) = (&claimant.tenant, &victim.tenant);
+    let by_level = levels::compare_across(state, claimant, victim, now_us);
     let mut why = None;
     for ask in Ask::ways(state, claimant) {
         let meters = ask.meters(state);
@@ -207,9 +239,10 @@ fn why_no_right<'a>(
                     (borrower, back_milli),
                     &|name| with_claims(*by, name),
                     &|name| staying(*by, name),
+                    by_level == Some(Ordering::Less),
                 )
         });
-        if claimant.spec.preemptible && makes_even {
+        if claimant.spec.preemptible && makes_even && by_level != Some(Ordering::Greater) {
             return None;
         }
         for by in &meters {

@@ -199,13 +199,15 @@ impl<'a> Tree<'a> {
 
     /// Whether one that borrows may have a run's devices from another, so that what is lent is shared by
     /// weight: all of it was borrowed, and where their branches part the taker's has no more above its
-    /// guarantees then, beside its weight, than the other's keeps.
+    /// guarantees then, beside its weight, than the other's keeps. The last does not count for a taker that
+    /// `goes_first`.
     pub fn makes_even(
         &self,
         (taker, asked_milli): (&TenantName, u64),
         (borrower, back_milli): (&TenantName, u64),
         with_claims: Used<'_>,
         staying: Used<'_>,
+        goes_first: bool,
     ) -> bool {
         let (up, down) = (self.path(taker), self.path(borrower));
         let taker_side: Vec<_> = up.iter().filter(|name| !down.contains(name)).collect();
@@ -234,7 +236,7 @@ impl<'a> Tree<'a> {
         let weight = |name: &TenantName| u128::from(self.tenants[name].weight);
         let then = above(taking, with_claims(taking) + asked_milli);
         let keeps = above(giving, staying(giving).saturating_sub(back_milli));
-        all_borrowed && then * weight(giving) <= keeps * weight(taking)
+        all_borrowed && (goes_first || then * weight(giving) <= keeps * weight(taking))
     }
 
     /// What is guaranteed to a branch, by its own line or by those below it.

@@ -9,7 +9,7 @@
 mod fixtures;
 
 use coordinator_core::model::*;
-use coordinator_core::scheduler::plan;
+use coordinator_core::scheduler::{Planner, plan};
 use coordinator_core::state::commands;
 use coordinator_core::state::{Command, Entry, Event, ParentChange, QuotaChange, State};
 use fixtures::{describe, end, gpus, node_name, pool_name, share, submit, tenant_name};
@@ -42,6 +42,8 @@ struct Setting {
     nodes: Vec<u8>,
     /// Whether it is known in which racks they stand.
     racks: bool,
+    /// Whether the pools take those first that have had the least.
+    shares_time: bool,
     tenants: Vec<TenantStart>,
 }
 
@@ -54,7 +56,7 @@ enum Step {
     /// A member of a live run begins.
     Begin(u8),
     /// So many seconds pass.
-    Pass(u8),
+    Pass(u16),
     /// A member of a live run ends.
     End(u8, bool),
     /// Every member that was told to stop has.
@@ -102,12 +104,13 @@ fn settings() -> impl Strategy<Value = Setting> {
     );
     (
         proptest::collection::vec(0_u8..KINDS.len() as u8, 5..=40),
-        any::<bool>(),
+        any::<(bool, bool)>(),
         proptest::collection::vec(tenant, 1..=12),
     )
-        .prop_map(|(nodes, racks, tenants)| Setting {
+        .prop_map(|(nodes, (racks, shares_time), tenants)| Setting {
             nodes,
             racks,
+            shares_time,
             tenants,
         })
 }
@@ -186,7 +189,9 @@ fn steps() -> impl Strategy<Value = Step> {
             .prop_map(|(spec, tenant, times)| Step::Submit(Box::new(spec), tenant, times)),
         12 => Just(Step::Plan),
         4 => some().prop_map(Step::Begin),
-        1 => (0_u8..100).prop_map(Step::Pass),
+        1 => (0_u16..100).prop_map(Step::Pass),
+        // Long enough for runs to pass into later levels.
+        1 => (0_u16..5_000).prop_map(Step::Pass),
         6 => (some(), any::<bool>()).prop_map(|(which, well)| Step::End(which, well)),
         6 => Just(Step::StopAll),
         2 => some().prop_map(Step::Cancel),
@@ -209,6 +214,8 @@ fn steps() -> impl Strategy<Value = Step> {
 
 struct History {
     state: State,
+    /// Kept through the whole history.
+    planner: Planner,
     now_us: u64,
     index: u64,
     nodes: Vec<(NodeName, NodeDescription)>,
@@ -232,6 +239,7 @@ impl History {
         });
         let mut history = Self {
             state: State::default(),
+            planner: Planner::default(),
             now_us: 1_000_000,
             index: 0,
             nodes: nodes.collect(),
@@ -239,12 +247,14 @@ impl History {
                 .map(|position| tenant_name(&format!("tenant-{position}")))
                 .collect(),
         };
+        let level = FEATURE_LEVEL;
+        history.apply(Command::AdoptRules(commands::AdoptRules { level }));
         for pool in ["default", "gold"] {
             history.apply(Command::SetPool(commands::SetPool {
                 pool: pool_name(pool),
                 description: None,
-                order: None,
-                age_bound_ms: None,
+                order: setting.shares_time.then_some(PoolOrder::LeastAttained),
+                age_bound_ms: Some(4 * 3_600_000),
                 must_exist: None,
             }));
         }
@@ -307,6 +317,7 @@ impl History {
     /// Judges a fresh plan, and applies it; whether it proposes anything.
     fn plan(&mut self) -> bool {
         let plan = plan(&self.state, self.now_us);
+        assert_eq!(self.planner.plan(&self.state, self.now_us), plan);
         let found = judge(&self.state, &plan, self.now_us);
         assert!(found.is_empty(), "{found:?}\n{plan:?}\n{}", self.picture());
         let is_empty = plan.is_empty();

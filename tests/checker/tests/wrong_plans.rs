@@ -504,6 +504,7 @@ fn preemption(run: RunId, claimant: RunId) -> Preemption {
         run,
         attempt: 1,
         claimant,
+        moves_to: None,
     }
 }
 

@@ -7,9 +7,8 @@ use crate::parse;
 use clap::{Args, ValueEnum};
 use coordinator_core::model::PoolOrder;
 use coordinator_core::policy::Refusal;
-use coordinator_core::scheduler::queue::Rules;
 use coordinator_simulation::queue::{
-    Cluster, PoolSettings, Progress, Report, Trace, simulate, simulate_platform, write_schedule,
+    Cluster, PoolSettings, Progress, Report, Trace, simulate, write_schedule,
 };
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
@@ -17,9 +16,11 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 const SECOND_US: f64 = 1e6;
+/// Chosen on the Philly trace (benches/README.md).
+const STANDARD_AGE_BOUND_MS: u64 = 12 * 86_400_000;
 
 const EXAMPLES: &str = "\
-The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred;
+The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name;
 times in seconds. Durations are known to the policy only once a run has ended. The cluster is JSON:
   {\"mode\": \"shared\", \"nodes\": [{\"prefix\": \"n\", \"count\": 176, \"gpus\": 8}],
    \"tenants\": {\"nlp\": {\"quota\": 256}}, \"preempt_overhead\": {\"1\": 7, \"8\": 30, \"inf\": 60}}
@@ -49,10 +50,11 @@ pub struct Queue {
     /// Which policy decides
     #[arg(long, value_name = "NAME", default_value = "standard")]
     pub policy: Policy,
-    /// How the platform's pool orders runs, as in `platform pools set` [default: least-attained]
-    #[arg(long, value_name = "ORDER", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
-    pub order: Option<String>,
-    /// How long a run may wait there before it goes first whatever the order [default: 1d]
+    /// How the pool orders runs, as in `platform pools set`
+    #[arg(long, value_name = "ORDER", default_value = "least-attained", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
+    pub order: String,
+    /// How long a run may wait there before it goes first whatever the order; policies other than `platform` have 12d
+    /// [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
 }
@@ -62,32 +64,27 @@ pub struct Queue {
 pub enum Policy {
     /// The platform itself: what `platform up` would do with these runs
     Platform,
-    /// The queueing engine whose rules the platform is to have
+    /// The same with an age bound of 12d, which suits a cluster whose runs wait for days
     Standard,
-    /// Two levels of least-attained service, to compare with
+    /// As `standard`, but levels count within each tenant alone and no run moves: to compare with
     LeastAttained,
 }
 
 impl Queue {
     /// How the pool of the platform is set.
     fn pool(&self) -> PoolSettings {
-        let order = self.order.as_deref().and_then(PoolOrder::parse);
+        let order = PoolOrder::parse(&self.order);
+        let usual_ms = (self.policy != Policy::Platform).then_some(STANDARD_AGE_BOUND_MS);
         PoolSettings {
             order: order.unwrap_or(PoolOrder::LeastAttained),
-            age_bound_ms: self.age_bound_ms,
+            age_bound_ms: self.age_bound_ms.or(usual_ms),
+            shares_time_across_tenants: self.policy != Policy::LeastAttained,
         }
     }
 }
 
 /// Replays a trace, writes its schedule, prints its figures.
 pub fn run(printer: &Printer, args: &Queue) -> Outcome {
-    let is_platform = args.policy == Policy::Platform;
-    if !is_platform && (args.order.is_some() || args.age_bound_ms.is_some()) {
-        return Err(
-            Failure::usage("--order and --age-bound are settings of the platform's pool")
-                .hint("add --policy platform"),
-        );
-    }
     let trace = Trace::read(open(&args.jobs)?, &name(&args.jobs)).map_err(refused)?;
     let cluster = Cluster::read(open(&args.cluster)?, &name(&args.cluster)).map_err(refused)?;
     let history = match &args.history {
@@ -103,17 +100,7 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
         bar.set_position(ended as u64);
         bar.set_message(amounts::duration(now_us));
     };
-    let outcome = match args.policy {
-        Policy::Platform => simulate_platform(&trace, &cluster, &history, args.pool(), &mut show),
-        Policy::Standard => simulate(&trace, &cluster, &history, &Rules::standard(), &mut show),
-        Policy::LeastAttained => simulate(
-            &trace,
-            &cluster,
-            &history,
-            &Rules::least_attained(),
-            &mut show,
-        ),
-    };
+    let outcome = simulate(&trace, &cluster, &history, args.pool(), &mut show);
     bar.finish_and_clear();
     let outcome = outcome.map_err(refused)?;
     let took_s = started.elapsed().as_secs_f64();
@@ -255,8 +242,8 @@ mod tests {
             cluster: path("cluster.json"),
             out: path("schedule.csv"),
             history: None,
-            policy: Policy::Standard,
-            order: None,
+            policy: Policy::Platform,
+            order: "least-attained".to_owned(),
             age_bound_ms: None,
         };
         let outcome = run(&printer, &args);

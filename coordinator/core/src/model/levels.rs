@@ -1,82 +1,90 @@
-//! Levels of attained service: the less a run has had, the earlier its level.
+//! Levels of attained service: the less GPU time a run has had, the earlier its level.
 //!
 //! A geometric scale needs no estimate of durations and serves heavy tails well; few levels keep
 //! runs of a level from displacing each other in turn (Gu et al., Tiresias, NSDI 2019).
 
-/// Ascending thresholds between levels, in thousandths of GPUs times microseconds.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Levels {
-    thresholds: Vec<u128>,
+use super::Run;
+
+/// The level before all others: that of runs which have waited for their pool's age bound.
+pub const OVERDUE: u32 = 0;
+
+/// Levels count from 1 to this.
+pub const LAST_LEVEL: u32 = 7;
+
+/// Where the second level begins, in thousandths of GPUs times microseconds: 3,200 GPU-seconds. Chosen on the Philly
+/// trace (benches/README.md).
+const SECOND_LEVEL: u128 = 3_200 * 1_000 * 1_000_000;
+
+/// Where a level from the second on begins: at four times the one before.
+fn beginning(level: u32) -> u128 {
+    SECOND_LEVEL << (2 * (level - 2))
 }
 
-impl Levels {
-    /// One level: attained service does not count.
-    pub fn one() -> Self {
+/// The level of a run that has had so much, in thousandths of GPUs times microseconds.
+pub fn level_of(attained: u128) -> u32 {
+    (2..=LAST_LEVEL)
+        .take_while(|level| beginning(*level) <= attained)
+        .last()
+        .unwrap_or(1)
+}
+
+/// When a live run enters each level, if it goes on as it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progression {
+    /// From the first level on; `u64::MAX` for never.
+    enters_us: [u64; LAST_LEVEL as usize],
+    /// How long it has waited, in all.
+    waited_us: u64,
+}
+
+impl Progression {
+    /// `None` for a run that holds nothing.
+    pub fn of(run: &Run) -> Option<Self> {
+        let placed_us = run.held_since_us()?;
+        let waited_us = placed_us.saturating_sub(run.submitted_us.saturating_add(run.held_us()));
+        let attained = run.attained_gpu_milli_us();
+        Some(Self::new(placed_us, attained, run.held_milli(), waited_us))
+    }
+
+    fn new(placed_us: u64, attained: u128, held_milli: u64, waited_us: u64) -> Self {
+        let mut enters_us = [placed_us; LAST_LEVEL as usize];
+        for (level, at_us) in (2..).zip(&mut enters_us[1..]) {
+            let after_us = match (beginning(level).saturating_sub(attained), held_milli) {
+                (0, _) => 0,
+                // A run on the CPU alone attains nothing.
+                (_, 0) => u128::MAX,
+                (missing, rate) => missing.div_ceil(u128::from(rate)),
+            };
+            *at_us = placed_us.saturating_add(u64::try_from(after_us).unwrap_or(u64::MAX));
+        }
         Self {
-            thresholds: Vec::new(),
+            enters_us,
+            waited_us,
         }
     }
 
-    /// `count` levels; the first ends at `first_gpu_milli_us`, and each next at `ratio` times the last.
-    pub fn geometric(count: u32, first_gpu_milli_us: u128, ratio: u32) -> Self {
-        let mut thresholds = Vec::new();
-        let mut next = first_gpu_milli_us.max(1);
-        for _ in 1..count {
-            thresholds.push(next);
-            let further = next.saturating_mul(u128::from(ratio.max(2)));
-            if further == next {
-                break;
-            }
-            next = further;
+    /// When it got its devices.
+    pub fn placed_us(&self) -> u64 {
+        self.enters_us[0]
+    }
+
+    /// From when it is in this level or a later one; `None`: never. A run that has waited for the age bound stays
+    /// [`OVERDUE`].
+    pub fn reaches_us(&self, level: u32, age_bound_us: u64) -> Option<u64> {
+        if level == OVERDUE {
+            return Some(self.placed_us());
         }
-        Self { thresholds }
+        let at_us = *self.enters_us.get(level as usize - 1)?;
+        (self.waited_us < age_bound_us && at_us != u64::MAX).then_some(at_us)
     }
 
-    /// Seven levels from 3,200 GPU-seconds, each four times the last. Found on the Philly trace and held
-    /// on resampled ones (benches/README.md).
-    pub fn standard() -> Self {
-        Self::geometric(7, 3_200 * 1_000 * 1_000_000, 4)
-    }
-
-    /// How many there are.
-    pub fn count(&self) -> usize {
-        self.thresholds.len() + 1
-    }
-
-    /// The level of this much service, from 0. A threshold belongs to the level above it.
-    pub fn of(&self, attained_gpu_milli_us: u128) -> u32 {
-        let passed = self
-            .thresholds
-            .partition_point(|threshold| *threshold <= attained_gpu_milli_us);
-        u32::try_from(passed).unwrap_or(u32::MAX)
-    }
-
-    /// How long a run of this size and service runs until its next level; none in the last.
-    pub fn until_next_us(&self, attained_gpu_milli_us: u128, gpu_milli: u64) -> Option<u64> {
-        self.until_past_us(
-            self.of(attained_gpu_milli_us),
-            attained_gpu_milli_us,
-            gpu_milli,
-        )
-    }
-
-    /// How long it runs until it stands in a later level than `level`; none if that is the last.
-    pub fn until_past_us(
-        &self,
-        level: u32,
-        attained_gpu_milli_us: u128,
-        gpu_milli: u64,
-    ) -> Option<u64> {
-        let next = self.thresholds.get(usize::try_from(level).ok()?)?;
-        if *next <= attained_gpu_milli_us {
-            return Some(0);
+    /// Its level at a moment.
+    pub fn level(&self, now_us: u64, age_bound_us: u64) -> u32 {
+        if self.waited_us >= age_bound_us {
+            return OVERDUE;
         }
-        // A run on the CPU alone attains nothing.
-        let rate = u128::from(gpu_milli);
-        if rate == 0 {
-            return None;
-        }
-        u64::try_from((next - attained_gpu_milli_us).div_ceil(rate)).ok()
+        let later = self.enters_us[1..].iter();
+        later.fold(1, |level, at_us| level + u32::from(*at_us <= now_us))
     }
 }
 
@@ -84,38 +92,41 @@ impl Levels {
 mod tests {
     use super::*;
 
+    const SECOND_US: u64 = 1_000_000;
+
     #[test]
-    fn each_level_ends_at_a_multiple_of_the_last() {
-        let levels = Levels::geometric(4, 100, 4);
+    fn each_level_begins_at_four_times_the_last() {
         for (attained, level) in [
-            (0, 0),
-            (99, 0),
-            (100, 1),
-            (399, 1),
-            (400, 2),
-            (1_599, 2),
-            (1_600, 3),
-            (u128::MAX, 3),
+            (0, 1),
+            (SECOND_LEVEL - 1, 1),
+            (SECOND_LEVEL, 2),
+            (4 * SECOND_LEVEL - 1, 2),
+            (4 * SECOND_LEVEL, 3),
+            (1_024 * SECOND_LEVEL, 7),
+            (u128::MAX, 7),
         ] {
-            assert_eq!(levels.of(attained), level, "{attained}");
+            assert_eq!(level_of(attained), level, "{attained}");
         }
     }
 
     #[test]
     fn larger_gangs_reach_the_next_level_sooner() {
-        let levels = Levels::geometric(3, 1_000, 4);
-        assert_eq!(levels.until_next_us(0, 1), Some(1_000));
-        assert_eq!(levels.until_next_us(0, 8), Some(125));
-        assert_eq!(levels.until_next_us(1_000, 7), Some(429));
-        assert_eq!(levels.until_next_us(4_000, 8), None);
-        assert_eq!(levels.until_next_us(0, 0), None);
+        let reaches = |attained, held_milli, level| {
+            Progression::new(5, attained, held_milli, 0).reaches_us(level, u64::MAX)
+        };
+        assert_eq!(reaches(0, 1_000, 2), Some(5 + 3_200 * SECOND_US));
+        assert_eq!(reaches(0, 8_000, 2), Some(5 + 400 * SECOND_US));
+        assert_eq!(reaches(SECOND_LEVEL, 8_000, 2), Some(5));
+        assert_eq!(reaches(SECOND_LEVEL, 8_000, 3), Some(5 + 1_200 * SECOND_US));
+        assert_eq!(reaches(0, 8_000, LAST_LEVEL + 1), None);
+        assert_eq!(reaches(0, 0, 2), None, "without GPUs");
     }
 
     #[test]
-    fn absurd_scales_end_rather_than_overflow() {
-        assert_eq!(Levels::one().of(u128::MAX), 0);
-        assert_eq!(Levels::geometric(0, 5, 2), Levels::one());
-        let steep = Levels::geometric(u32::MAX, 0, 0);
-        assert!(steep.of(u128::MAX) <= 129);
+    fn a_run_that_has_waited_for_the_age_bound_stays_before_every_level() {
+        let progression = Progression::new(0, 4 * SECOND_LEVEL, 1_000, 100);
+        assert_eq!(progression.level(0, 101), 3);
+        assert_eq!(progression.level(0, 100), OVERDUE);
+        assert_eq!(progression.reaches_us(1, 100), None);
     }
 }

@@ -1,11 +1,8 @@
 //! Who goes first among a tenant's runs: priority, then level, then the order within a level, then
-//! submission. The planner's queues and the queueing engine of traces order by the same places.
+//! submission.
 
 use super::RunId;
 use serde::{Deserialize, Serialize};
-
-/// Before every level of service: those that have waited as long as the rules allow.
-pub const OVERDUE: u32 = 0;
 
 /// How a pool orders a tenant's waiting runs of one priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -47,44 +44,19 @@ impl PoolOrder {
     }
 }
 
-/// Order of runs of one priority and level.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WithinLevel {
-    /// By size, then predicted duration where there is one, then submission.
-    SmallestGang,
-    /// By predicted duration, those without a prediction last, then submission.
-    ShortestPredicted,
-    /// By submission.
-    FirstSubmitted,
-}
-
-impl WithinLevel {
-    /// What a run of this size and predicted duration is ordered by in a level; smaller goes first.
-    pub fn rank(self, level: u32, gpu_milli: u64, predicted_us: Option<u64>) -> (u64, u64) {
-        let predicted_us = predicted_us.unwrap_or(u64::MAX);
-        match self {
-            // Whoever came first has waited longest.
-            _ if level == OVERDUE => (0, 0),
-            Self::SmallestGang => (gpu_milli, predicted_us),
-            Self::ShortestPredicted => (predicted_us, 0),
-            Self::FirstSubmitted => (0, 0),
-        }
-    }
-}
-
-/// The place of a run among a tenant's: the smaller goes first, the largest makes way first.
+/// The place of a run among a tenant's: the smaller goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueuePlace {
     priority: u32,
     level: u32,
-    rank: (u64, u64),
+    rank: u64,
     submitted_us: u64,
     run: RunId,
 }
 
 impl QueuePlace {
-    /// A place; of `priority` 0 goes first, and `rank` is [`WithinLevel::rank`]'s.
-    pub fn new(priority: u32, level: u32, rank: (u64, u64), submitted_us: u64, run: RunId) -> Self {
+    /// A place; of `priority` 0 goes first, and `rank` orders the runs of one level.
+    pub fn new(priority: u32, level: u32, rank: u64, submitted_us: u64, run: RunId) -> Self {
         Self {
             priority,
             level,
@@ -99,24 +71,8 @@ impl QueuePlace {
         self.run
     }
 
-    /// Its priority; 0 goes first.
-    pub fn priority(self) -> u32 {
-        self.priority
-    }
-
-    /// Its level; [`OVERDUE`] goes first.
+    /// Its level; [`super::OVERDUE`] goes first.
     pub fn level(self) -> u32 {
         self.level
-    }
-
-    /// Whether a run of this place may stop another of its own tenant. Equals never displace each
-    /// other, so that two runs of a level cannot do so in turn.
-    pub fn displaces_own(&self, other: &Self) -> bool {
-        (self.priority, self.level) < (other.priority, other.level)
-    }
-
-    /// Order of heads of different tenants, whose priorities do not compare.
-    pub fn across_tenants(&self) -> (u32, (u64, u64), u64, RunId) {
-        (self.level, self.rank, self.submitted_us, self.run)
     }
 }

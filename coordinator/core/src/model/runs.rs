@@ -171,9 +171,13 @@ pub enum StopReason {
         /// That run.
         claimant: RunId,
     },
-    /// It has had more GPU time than another run of its tenant, in a pool that takes those first that have
-    /// had the least.
+    /// It has had more GPU time than a run that waits, in a pool that takes those first that have had the least.
     TimeSlice {
+        /// That run.
+        claimant: RunId,
+    },
+    /// It goes on on another node of such a pool, so that a larger run fits where it ran.
+    Moved {
         /// That run.
         claimant: RunId,
     },
@@ -186,7 +190,8 @@ impl StopReason {
             Self::Preempted { claimant }
             | Self::Reclaimed { claimant }
             | Self::FairShare { claimant }
-            | Self::TimeSlice { claimant } => Some(*claimant),
+            | Self::TimeSlice { claimant }
+            | Self::Moved { claimant } => Some(*claimant),
             Self::Cancelled
             | Self::MemberFailed
             | Self::Idle
@@ -359,14 +364,14 @@ impl Run {
 
     /// Whether it is stopped for something that can wait until its work is saved.
     pub fn may_save_before_it_stops(&self) -> bool {
-        let reason = self.last_attempt().and_then(|one| one.stopping.as_ref());
         self.spec.warning.is_some()
             && self.cancelled.is_none()
             && matches!(
-                reason,
+                self.stop_reason(),
                 Some(
                     StopReason::Preempted { .. }
                         | StopReason::TimeSlice { .. }
+                        | StopReason::Moved { .. }
                         | StopReason::Evicted
                 )
             )
@@ -407,13 +412,28 @@ impl Run {
             .flatten()
     }
 
-    /// Thousandths of devices that it holds now: less than it asked for once members of a gang have
-    /// ended.
-    pub fn held_milli(&self) -> u64 {
+    /// Why its last attempt was told to stop, if it was.
+    pub fn stop_reason(&self) -> Option<&StopReason> {
+        self.last_attempt()?.stopping.as_ref()
+    }
+
+    /// Whether it is alive, may be preempted, and has not been told to stop.
+    pub fn is_stoppable(&self) -> bool {
+        self.spec.preemptible && self.phase == RunPhase::Active && self.stop_reason().is_none()
+    }
+
+    /// The members of its last attempt that have not ended.
+    pub fn live_members(&self) -> impl Iterator<Item = &Member> {
         self.last_attempt()
             .into_iter()
             .flat_map(|attempt| &attempt.members)
             .filter(|member| member.phase != MemberPhase::Ended)
+    }
+
+    /// Thousandths of devices that it holds now: less than it asked for once members of a gang have
+    /// ended.
+    pub fn held_milli(&self) -> u64 {
+        self.live_members()
             .flat_map(|member| &member.devices)
             .map(|grant| u64::from(grant.share_milli))
             .sum()

@@ -135,13 +135,19 @@ impl MemberDemand {
     /// Memory this demand takes of a device with `device_memory_mib`: what was asked, else the
     /// share's proportion of what is given out, and never more than the policy lets its model have.
     pub fn memory_on(&self, device_memory_mib: u64) -> u64 {
-        let given_out_mib = u128::from(self.memory_given_out(device_memory_mib));
-        let proportion =
-            given_out_mib * u128::from(self.share_milli) / u128::from(super::WHOLE_DEVICE_MILLI);
+        let given_out_mib = self.memory_given_out(device_memory_mib);
+        // In two parts, so that no product overflows.
+        let (share, whole) = (
+            u64::from(self.share_milli),
+            u64::from(super::WHOLE_DEVICE_MILLI),
+        );
+        let proportion = (given_out_mib / whole)
+            .saturating_mul(share)
+            .saturating_add(given_out_mib % whole * share / whole);
         // A device that the driver's reserve fills has nothing to share: not even a share of nothing.
         let least_mib = u64::from(self.gpu_memory_reserve_mib > 0);
         self.gpu_memory_mib
-            .unwrap_or_else(|| u64::try_from(proportion).unwrap_or(u64::MAX).max(least_mib))
+            .unwrap_or(proportion.max(least_mib))
             .min(self.gpu_memory_ceiling_mib.unwrap_or(u64::MAX))
     }
 

@@ -2,8 +2,10 @@
 
 use super::{Refusal, gpus};
 use crate::model::{
-    DeviceDescription, MemberDemand, Node, NodeDescription, Policy, PoolName, WorkloadSpec,
+    DeviceDescription, DeviceGrants, MemberDemand, Node, NodeDescription, Policy, PoolName, Run,
+    WorkloadSpec,
 };
+use std::collections::BTreeMap;
 
 /// The first thing a node lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +67,37 @@ pub fn fits_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
     )
 }
 
-/// The same for people: says so where nothing but the driver's reserve is in the way.
+/// Whether the demand fits beside what is granted now, once these runs have left the node.
+pub fn fits_without(node: &Node, demand: &MemberDemand, gone: &[&Run]) -> bool {
+    let name = &node.description.name;
+    let members = gone.iter().flat_map(|run| run.live_members());
+    let (mut cpu_milli, mut memory_mib) = (node.cpu_reserved_milli, node.memory_reserved_mib);
+    for member in members.filter(|member| member.node == *name) {
+        cpu_milli = cpu_milli.saturating_sub(member.cpu_milli);
+        memory_mib = memory_mib.saturating_sub(member.memory_mib);
+    }
+    let is_free = |position: usize| {
+        let grants = &node.devices[position];
+        let mut staying = DeviceGrants {
+            holders: BTreeMap::new(),
+            ..*grants
+        };
+        for (key, grant) in &grants.holders {
+            if gone.iter().any(|run| run.id == key.run) {
+                staying.share_milli -= grant.share_milli;
+                staying.memory_mib -= grant.memory_mib;
+            }
+        }
+        let memory_mib = node.description.devices[position].memory_mib;
+        staying.fits(
+            demand.grant_on(memory_mib),
+            demand.memory_given_out(memory_mib),
+        )
+    };
+    fits(&node.description, demand, is_free, cpu_milli, memory_mib).is_ok()
+}
+
+/// [`fits_now`] for people: says so where nothing but the driver's reserve is in the way.
 pub fn explain_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
     let verdict = fits_now(node, demand);
     let without_reserve = || MemberDemand {

@@ -28,7 +28,7 @@ use crate::model::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub use fit::{Shortfall, explain_now, fits_beside, fits_empty, fits_now};
+pub use fit::{Shortfall, explain_now, fits_beside, fits_empty, fits_now, fits_without};
 pub(crate) use form::{ensure, spec_bytes};
 pub use nodes::{default_gpus, never_fits};
 pub use pools::unknown_pool;

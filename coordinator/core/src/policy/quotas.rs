@@ -226,21 +226,28 @@ pub fn may_reclaim<'m>(
         && (!borrowed.is_empty() || is_above_rest())
 }
 
-/// Whether a run that would borrow `asked_milli` may have what `borrower` holds (`held_milli`) above its
-/// guarantee, so that what is lent is shared by weight. The two branches are compared where they part: by
-/// what each uses above its quota beside its weight, the taker's with what it asks must not pass the
-/// borrower's without what it gives. So nothing is ever taken back the same way.
+/// What a run that would borrow may take from another tenant, in thousandths; `None`: no run at all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Spare {
+    /// What the other borrows, by every line of its branch.
+    pub borrowed_milli: Option<u64>,
+    /// Of that, what it has above its part of what is lent.
+    pub above_part_milli: Option<u64>,
+}
+
+/// What `borrower` can spare for a run that would borrow `asked_milli`.
 ///
-/// Only what is borrowed whole is taken, by every line of the borrower's branch. This is the rule
-/// `LessThanOrEqualToFinalShare` of Kueue's fair sharing.
-pub fn may_even_out<'m>(
+/// What is lent is shared by weight. The two branches are compared where they part: by what each uses above its quota
+/// beside its weight, the taker's with what it asks must not pass the borrower's without what it gives. So nothing is ever
+/// taken back the same way. This is the rule `LessThanOrEqualToFinalShare` of Kueue's fair sharing.
+pub fn spare<'m>(
     tenants: &Tenants,
     meter: impl Into<Meter<'m>>,
     (taker, asked_milli): (&TenantName, u64),
-    (borrower, held_milli): (&TenantName, u64),
+    borrower: &TenantName,
     wanted_milli: impl Fn(&TenantName) -> u64,
     staying_milli: impl Fn(&TenantName) -> u64,
-) -> bool {
+) -> Spare {
     let meter = meter.into();
     let above = |name| -> Vec<&Tenant> { tenant_and_above(tenants, name).collect() };
     let (above_taker, above_borrower) = (above(taker), above(borrower));
@@ -250,30 +257,34 @@ pub fn may_even_out<'m>(
     };
     let taking = &above_taker[..part(&above_taker, &above_borrower)];
     let giving = &above_borrower[..part(&above_borrower, &above_taker)];
-    let (Some(takes), Some(gives)) = (taking.last(), giving.last()) else {
-        return false;
+    let (Some(takes), Some(gives), true) =
+        (taking.last(), giving.last(), is_metered(tenants, meter))
+    else {
+        return Spare::default();
     };
-    if !is_metered(tenants, meter) {
-        return false;
-    }
-    let left_milli = |name: &TenantName| staying_milli(name).checked_sub(held_milli);
-    let mut lines = giving
-        .iter()
-        .filter_map(|tenant| Some((&tenant.name, tenant.line(meter)?.quota_milli)))
-        .peekable();
-    let is_borrowed_whole = if lines.peek().is_some() {
-        lines.all(|(name, quota)| left_milli(name).is_some_and(|left| left >= quota))
-    } else {
-        nearest_line(tenants, borrower, meter).is_none_or(|(at, line)| {
+    let above_lines = giving.iter().filter_map(|tenant| {
+        let quota_milli = tenant.line(meter)?.quota_milli;
+        Some(staying_milli(&tenant.name).checked_sub(quota_milli))
+    });
+    let borrowed_milli = above_lines.min().unwrap_or_else(|| {
+        nearest_line(tenants, borrower, meter).map_or(Some(u64::MAX), |(at, line)| {
             let (rest, used) = rest_of_line(tenants, meter, &at.name, line, &staying_milli);
-            used >= rest.saturating_add(held_milli)
+            used.checked_sub(rest)
         })
-    };
+    });
     let wanted_milli = wanted_milli(&takes.name).saturating_add(asked_milli);
-    let taken_milli = lent_milli(tenants, meter, takes, wanted_milli);
-    let left_milli = left_milli(&gives.name).unwrap_or(0);
-    let left_milli = lent_milli(tenants, meter, gives, left_milli);
-    is_borrowed_whole && !is_less((left_milli, gives.weight), (taken_milli, takes.weight))
+    let taken_milli = u128::from(lent_milli(tenants, meter, takes, wanted_milli));
+    let part_milli = (taken_milli * u128::from(gives.weight)).div_ceil(takes.weight.max(1).into());
+    let above_part_milli = match u64::try_from(part_milli).unwrap_or(u64::MAX) {
+        0 => Some(u64::MAX),
+        part_milli => {
+            lent_milli(tenants, meter, gives, staying_milli(&gives.name)).checked_sub(part_milli)
+        }
+    };
+    Spare {
+        borrowed_milli,
+        above_part_milli: above_part_milli.min(borrowed_milli),
+    }
 }
 
 /// Of each tenant's branches (of none: of those at the top) the one that has most of what is lent beside
@@ -301,7 +312,7 @@ impl<'a> MostLent<'a> {
         Self(most)
     }
 
-    /// Whether [`may_even_out`] could hold for anybody; `false` is certain.
+    /// Whether anybody could have something above its part to [`spare`]; `false` is certain.
     pub fn leaves_a_part<'m>(
         &self,
         tenants: &Tenants,

@@ -4,6 +4,7 @@
 //! item is checked again when it is applied. In each pool runs for which others were stopped come first,
 //! then what is within a guarantee, then what borrows ([`pass`]); what is guaranteed and finds no room
 //! takes it back from whoever has borrowed it ([`claims`]), and nobody else starts where it will. Where members go is [`place`]'s.
+//! In a pool that shares time, small runs move to make room for a larger one ([`moves`]).
 //!
 //! A run that names several pools starts in the first of them that has room: every pool is looked at for
 //! those that name it first, then for those that name one before it, and so on. Others give way to it, and
@@ -27,12 +28,12 @@ mod held;
 mod idle;
 mod kept;
 mod models;
+mod moves;
 mod order;
 mod outlook;
 mod pass;
 pub mod place;
 mod planner;
-pub mod queue;
 mod reach;
 mod reserve;
 mod trial;

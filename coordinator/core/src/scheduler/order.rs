@@ -1,7 +1,7 @@
 //! Why a run stands where it does among its tenant's, in a pool that does not take them as they were
 //! submitted.
 
-use crate::model::{Levels, OVERDUE, PoolOrder, Run};
+use crate::model::{LAST_LEVEL, OVERDUE, PoolOrder, Run, level_of};
 use crate::state::State;
 
 const US_PER_GPU_HOUR_MILLI: u128 = 1000 * 3_600 * 1_000_000;
@@ -23,13 +23,11 @@ pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
     }
     let standing = match (pool.order, run.predicted_ms) {
         (PoolOrder::LeastAttained, _) => {
-            let levels = Levels::standard();
             let attained = run.attained_gpu_milli_us();
             format!(
-                "pool {name} takes those first that have had the least: it has had {} GPU-hours, level {} of {}",
+                "pool {name} takes those first that have had the least: it has had {} GPU-hours, level {} of {LAST_LEVEL}",
                 hundredths(attained.saturating_mul(100) / US_PER_GPU_HOUR_MILLI),
-                levels.of(attained).saturating_add(1),
-                levels.count()
+                level_of(attained)
             )
         }
         (_, Some(predicted_ms)) => format!(

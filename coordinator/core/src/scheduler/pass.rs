@@ -9,17 +9,17 @@
 
 use super::fairness::{Phase, PlannedUse};
 use super::models::Models;
+use super::moves::{self, Gathering};
 use super::place::{Gang, Inventory};
 use super::reserve::{self, Keeper, MOST_RESERVATIONS, Reservation, Tenures};
 use super::turns::Turns;
 use super::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
-use crate::model::{
-    Member, MemberDemand, MemberPhase, Meter, NodeName, PoolName, Run, RunId, TenantName,
-};
+use crate::model::{Member, MemberDemand, Meter, NodeName, PoolName, Run, RunId, TenantName};
 use crate::policy::gpu_memory_sums;
 use crate::policy::quotas::{self, Standing};
 use crate::state::{Lines, MemberPlacement, Placement, QueuePlace, State};
-use std::collections::{BTreeMap, BTreeSet, btree_set};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
 /// Runs of which a pass asks whether others borrow what is guaranteed to them: each is a look at the
 /// tenants, and few have anything kept.
@@ -42,6 +42,8 @@ pub struct Pass<'a> {
     keeper: Keeper<'a>,
     /// The first run of each line that found no room or met a ceiling, in the order met.
     refused_first: Vec<RunId>,
+    /// Of those, the runs that lack nothing but room.
+    without_room: Vec<RunId>,
     planned_milli: u64,
     /// MiB placed so far, by the model or `prefix*` of each cap in sum.
     planned_sums_mib: Option<BTreeMap<String, u64>>,
@@ -69,10 +71,10 @@ pub struct Awaited {
 struct Cursor<'a> {
     /// Where the tenant was met.
     tenant: usize,
-    heads: BTreeSet<(QueuePlace, usize)>,
+    heads: BinaryHeap<Reverse<(QueuePlace, usize)>>,
     lines: Vec<btree_set::Iter<'a, QueuePlace>>,
     /// Lines that would borrow.
-    borrowing: Vec<(QueuePlace, usize)>,
+    borrowing: Vec<Reverse<(QueuePlace, usize)>>,
     /// Lines that found no room or met a ceiling.
     refused: usize,
 }
@@ -110,6 +112,7 @@ impl<'a> Pass<'a> {
             kept: Vec::new(),
             keeper: Keeper::new(state, now_us, tenures),
             refused_first: Vec::new(),
+            without_room: Vec::new(),
             planned_milli: 0,
             planned_sums_mib: None,
             placed: BTreeSet::new(),
@@ -133,9 +136,36 @@ impl<'a> Pass<'a> {
         &self.awaiting
     }
 
-    /// What is kept for runs that found no room, when the pass is done.
-    pub fn take_reservations(&mut self) -> Vec<Reservation> {
-        std::mem::take(&mut self.kept)
+    /// What is kept for runs that found no room.
+    pub fn reservations(&self) -> &[Reservation] {
+        &self.kept
+    }
+
+    /// Has small runs move for the first run that fits by that, in a pass that has placed nobody.
+    pub fn move_others(&mut self, plan: &mut Plan) {
+        if !moves::are_possible(self.state, self.pool) {
+            return;
+        }
+        for id in std::mem::take(&mut self.without_room) {
+            let run = self.state.runs().get(&id);
+            let Some(run) = run.filter(|_| !self.awaiting.contains_key(&id)) else {
+                continue;
+            };
+            let gathering = Gathering {
+                state: self.state,
+                pool: self.pool,
+                run,
+                demand: &self.state.policy().demand(&run.spec),
+                now_us: self.now_us,
+            };
+            let own = self.kept.iter().position(|kept| kept.run == id);
+            own.inspect(|own| self.close(*own, false));
+            let moves = gathering.moves(self.room);
+            own.inspect(|own| self.close(*own, true));
+            if let Some(moves) = moves {
+                return plan.preemptions.extend(moves);
+            }
+        }
     }
 
     /// Runs for which others were stopped go before all others. Where those have not ended yet, the
@@ -145,9 +175,7 @@ impl<'a> Pass<'a> {
         // Who is cancelled or evicted makes room too: claims have counted on it.
         let mut leaving: Vec<&Run> = Vec::new();
         for run in self.state.stopping_runs() {
-            let reason = run
-                .last_attempt()
-                .and_then(|attempt| attempt.stopping.as_ref());
+            let reason = run.stop_reason();
             match reason.and_then(|reason| self.state.waiting_claimant(reason)) {
                 Some(claimant) => stopping.entry(claimant.id).or_default().push(run),
                 None => leaving.push(run),
@@ -203,7 +231,7 @@ impl<'a> Pass<'a> {
         }
         let mut later = None;
         for gone in [victims.to_vec(), [victims, leaving].concat()] {
-            let members = || gone.iter().flat_map(|run| live_members(run));
+            let members = || gone.iter().flat_map(|run| run.live_members());
             for member in members() {
                 self.room.release(member);
             }
@@ -261,7 +289,7 @@ impl<'a> Pass<'a> {
         };
         self.state
             .stopping_runs()
-            .flat_map(live_members)
+            .flat_map(Run::live_members)
             .filter_map(|member| Some((member, node(member)?)))
             .flat_map(|(member, node)| {
                 let grants = member.devices.iter();
@@ -293,7 +321,7 @@ impl<'a> Pass<'a> {
             .collect();
         self.place_in_turn(&mut cursors, Phase::Guaranteed, plan);
         for cursor in &mut cursors {
-            cursor.heads = std::mem::take(&mut cursor.borrowing).into_iter().collect();
+            cursor.heads = std::mem::take(&mut cursor.borrowing).into();
         }
         self.place_in_turn(&mut cursors, Phase::Borrowing, plan);
     }
@@ -328,7 +356,7 @@ impl<'a> Pass<'a> {
                 return;
             }
             let cursor = &mut cursors[position];
-            let Some((place, line)) = cursor.heads.pop_first() else {
+            let Some(Reverse((place, line))) = cursor.heads.pop() else {
                 // Whose turn it is has a run left; were it not so, this ends it.
                 turns.set(&self.planned, phase, cursor.tenant, position, None);
                 continue;
@@ -340,11 +368,11 @@ impl<'a> Pass<'a> {
             match verdict {
                 Verdict::Placed | Verdict::Skipped => {
                     if let Some(next) = cursor.lines[line].next() {
-                        cursor.heads.insert((*next, line));
+                        cursor.heads.push(Reverse((*next, line)));
                     }
                 }
                 Verdict::Capped => {}
-                Verdict::WouldBorrow => cursor.borrowing.push((place, line)),
+                Verdict::WouldBorrow => cursor.borrowing.push(Reverse((place, line))),
                 Verdict::Refused => {
                     if !self.is_placing_fallbacks {
                         self.refused_first.push(place.run());
@@ -376,6 +404,9 @@ impl<'a> Pass<'a> {
         match verdict {
             Some(verdict) => verdict,
             None => {
+                if !self.is_placing_claimants && !self.is_placing_fallbacks {
+                    self.without_room.push(run.id);
+                }
                 // A phase lets nobody of the one before be kept from.
                 self.keep_for(run, &demand, phase == Phase::Guaranteed, plan);
                 Verdict::Refused
@@ -614,19 +645,12 @@ fn is_lent(
 }
 
 /// Where the members of a run would rather be.
-fn gang<'a>(run: &Run, near: &'a [NodeName]) -> Gang<'a> {
+pub(super) fn gang<'a>(run: &Run, near: &'a [NodeName]) -> Gang<'a> {
     Gang {
         members: run.spec.nodes as usize,
         spread: run.spec.spread,
         near,
     }
-}
-
-fn live_members(run: &Run) -> impl Iterator<Item = &Member> {
-    run.last_attempt()
-        .into_iter()
-        .flat_map(|attempt| &attempt.members)
-        .filter(|member| member.phase != MemberPhase::Ended)
 }
 
 /// Memory of devices that placed members take, MiB.
@@ -663,7 +687,7 @@ fn planned_sums_mib(state: &State, plan: &Plan) -> BTreeMap<String, u64> {
 impl<'a> Cursor<'a> {
     /// Where a budget is spent, only the lines of runs that cost nothing.
     fn new(tenant: usize, lines: &'a Lines, is_stopped: bool) -> Self {
-        let mut heads = BTreeSet::new();
+        let mut heads = BinaryHeap::new();
         let lines = lines
             .iter()
             .filter(|(shape, _)| !is_stopped || shape.demand.devices == 0)
@@ -671,7 +695,7 @@ impl<'a> Cursor<'a> {
             .map(|(position, (_, line))| {
                 let mut places = line.iter();
                 if let Some(first) = places.next() {
-                    heads.insert((*first, position));
+                    heads.push(Reverse((*first, position)));
                 }
                 places
             })
@@ -687,6 +711,6 @@ impl<'a> Cursor<'a> {
 
     /// The run to be looked at next.
     fn next(&self) -> Option<QueuePlace> {
-        self.heads.first().map(|(place, _)| *place)
+        self.heads.peek().map(|Reverse((place, _))| *place)
     }
 }

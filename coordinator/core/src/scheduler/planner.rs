@@ -4,11 +4,12 @@
 //! What is kept cannot lie. It is the free capacity of each pool, taken from one state at one log index,
 //! and a state is the same wherever it stands at that index (I11). Before each plan the nodes that an
 //! entry has changed since are read again, and so is every node on which the plan before tried
-//! something, for a proposal is not yet fact. Who holds what and until when ([`super::reserve`]) is
+//! something, for a proposal is not yet fact. Who holds what and until when ([`super::reserve`], [`super::claims`]) is
 //! of the state alone, and read again where something changed once it is asked for. Choices do not depend on what was kept for how long: a
 //! property test holds a kept planner to what a new one proposes, plan by plan. And were it wrong all the
 //! same, `apply` checks every item.
 
+use super::claims::Occupancy;
 use super::place::Inventory;
 use super::reserve::Tenures;
 use super::{Plan, claims, pass::Pass};
@@ -29,6 +30,8 @@ struct Kept {
     room: Inventory,
     /// Who holds what of its nodes, and when they come free: it follows the state when it is asked.
     tenures: Tenures,
+    /// Who may be stopped there: it follows the state when somebody claims.
+    occupancy: Occupancy,
 }
 
 impl Kept {
@@ -36,6 +39,7 @@ impl Kept {
         Self {
             room: Inventory::of(state, pool),
             tenures: Tenures::new(pool),
+            occupancy: Occupancy::default(),
         }
     }
 }
@@ -68,33 +72,41 @@ impl Planner {
         };
         let mut passes = self.begin(state, now_us);
         for (pool, tenants) in state.queues().pools() {
-            if let Some(pass) = passes.get_mut(pool) {
+            if let Some((pass, _)) = passes.get_mut(pool) {
                 pass.place_claimants(&mut plan);
                 pass.place_waiting(tenants, &mut plan);
             }
         }
         for (_, pool, tenants) in state.queues().fallbacks() {
-            if let Some(pass) = passes.get_mut(pool) {
+            if let Some((pass, _)) = passes.get_mut(pool) {
                 pass.place_fallbacks(tenants, &mut plan);
             }
         }
         let moved = pools_moved(state, &plan);
         let mut looks = 0;
-        for (pool, mut pass) in passes {
+        for (pool, (mut pass, occupancy)) in passes {
             looks += pass.looks();
-            let kept = pass.take_reservations();
             // Who gives way is asked of what stands: the next plan sees what this one has placed.
             if !moved.contains(pool) {
+                let before = plan.preemptions.len();
                 let waiting = (pass.refused_first(), pass.awaiting());
-                claims::propose(state, pool, waiting, &kept, now_us, &mut plan);
+                let beside = (pass.reservations(), occupancy);
+                claims::propose(state, pool, waiting, beside, now_us, &mut plan);
+                if plan.preemptions.len() == before {
+                    pass.move_others(&mut plan);
+                }
             }
-            plan.reservations.extend(kept);
+            plan.reservations.extend_from_slice(pass.reservations());
         }
         (plan, looks)
     }
 
     /// A look at each pool in which a run that waits may start.
-    fn begin<'a>(&'a mut self, state: &'a State, now_us: u64) -> BTreeMap<&'a PoolName, Pass<'a>> {
+    fn begin<'a>(
+        &'a mut self,
+        state: &'a State,
+        now_us: u64,
+    ) -> BTreeMap<&'a PoolName, (Pass<'a>, &'a mut Occupancy)> {
         let first = state.queues().pools().map(|(pool, _)| pool);
         let later = state.queues().fallbacks().map(|(_, pool, _)| pool);
         let asked: BTreeSet<&PoolName> = first.chain(later).collect();
@@ -109,7 +121,7 @@ impl Planner {
             .map(|(pool, kept)| {
                 kept.room.begin_trial();
                 let pass = Pass::new(state, pool, &mut kept.room, &mut kept.tenures, now_us);
-                (pool, pass)
+                (pool, (pass, &mut kept.occupancy))
             })
             .collect()
     }

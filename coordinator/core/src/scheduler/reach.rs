@@ -1,7 +1,9 @@
 //! Which nodes a claim has to ask: those that have room as they are, those that somebody is leaving, and
-//! those with runs that it might take from. On a full cluster these are few, whatever its size.
+//! those with runs that it might take from. On a full cluster these are few, whatever its size. And who has to
+//! leave such a node.
 
-use crate::model::{MemberDemand, NodeName, PoolName, Run, TenantName};
+use crate::model::{MemberDemand, Node, NodeName, PoolName, Run, TenantName};
+use crate::policy::fits_without;
 use crate::state::State;
 use std::collections::BTreeSet;
 
@@ -13,10 +15,6 @@ pub fn nodes_to_ask<'a>(
     demand: &MemberDemand,
     may_take_from: impl Fn(&TenantName) -> bool,
 ) -> BTreeSet<&'a NodeName> {
-    let mut nodes: BTreeSet<&NodeName> = state
-        .nodes_with_idle(pool, demand.gpu_milli())
-        .map(|node| &node.description.name)
-        .collect();
     let takeable = state
         .stoppable(pool)
         .into_iter()
@@ -24,15 +22,50 @@ pub fn nodes_to_ask<'a>(
         .filter(|(tenant, _)| may_take_from(tenant))
         .flat_map(|(_, runs)| runs)
         .filter_map(|(_, run)| state.runs().get(run));
-    for run in takeable.chain(state.stopping_runs()) {
-        nodes.extend(nodes_of(run));
-    }
-    nodes
+    let roomy = nodes_with_room_soon(state, pool, demand);
+    roomy.chain(takeable.flat_map(nodes_of)).collect()
 }
 
-fn nodes_of(run: &Run) -> impl Iterator<Item = &NodeName> {
+/// Every node that could come to hold one more member if nobody else were stopped, some of them twice.
+pub fn nodes_with_room_soon<'a>(
+    state: &'a State,
+    pool: &'a PoolName,
+    demand: &MemberDemand,
+) -> impl Iterator<Item = &'a NodeName> + use<'a> {
+    let idle = state.nodes_with_idle(pool, demand.gpu_milli());
+    idle.map(|node| &node.description.name)
+        .chain(state.stopping_runs().flat_map(nodes_of))
+}
+
+/// The nodes of a run's last attempt.
+pub fn nodes_of(run: &Run) -> impl Iterator<Item = &NodeName> {
     run.last_attempt()
         .into_iter()
         .flat_map(|attempt| &attempt.members)
         .map(|member| &member.node)
+}
+
+/// Adds candidates to the runs that are gone, in their order, until a member fits the node, and only those that are needed
+/// for it. False: all of them are not enough.
+pub fn clear<'a>(
+    node: &Node,
+    demand: &MemberDemand,
+    gone: &mut Vec<&'a Run>,
+    candidates: impl IntoIterator<Item = &'a Run>,
+) -> bool {
+    let (already, mut candidates) = (gone.len(), candidates.into_iter());
+    while !fits_without(node, demand, gone) {
+        match candidates.next() {
+            Some(run) => gone.push(run),
+            None => return false,
+        }
+    }
+    // A later one may free what earlier ones were taken for.
+    for position in (already..gone.len()).rev() {
+        let run = gone.remove(position);
+        if !fits_without(node, demand, gone) {
+            gone.insert(position, run);
+        }
+    }
+    true
 }

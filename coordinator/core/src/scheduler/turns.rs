@@ -18,9 +18,9 @@ pub struct Turns {
 
 #[derive(Default)]
 struct Branch {
-    /// The next run of the tenant itself, and of each tenant right below.
+    /// The next run of each tenant right below.
     heads: BTreeSet<Head>,
-    /// The tenant's own among them.
+    /// That of the tenant itself.
     own: Option<Head>,
     /// The first of them, as it stands among the heads of the tenant above.
     first: Option<Head>,
@@ -44,20 +44,21 @@ impl Turns {
         if self.branches.len() < planned.met() {
             self.branches.resize_with(planned.met(), Branch::default);
         }
-        let branch = &mut self.branches[tenant];
-        let own = next.map(|place| (Turn::default(), place, whose));
-        if let Some(before) = std::mem::replace(&mut branch.own, own) {
-            branch.heads.remove(&before);
-        }
-        branch.heads.extend(own);
+        self.branches[tenant].own = next.map(|place| (Turn::default(), place, whose));
         let mut climbing = Some(tenant);
         while let Some(position) = climbing {
             climbing = planned.above(position);
             let branch = &mut self.branches[position];
-            let first = branch.heads.first().map(|(below, place, whose)| {
-                let turn = below.under(planned.part(position, phase));
-                (turn, *place, *whose)
-            });
+            let first =
+                branch
+                    .own
+                    .iter()
+                    .chain(branch.heads.first())
+                    .min()
+                    .map(|(below, place, whose)| {
+                        let turn = below.under(planned.part(position, phase));
+                        (turn, *place, *whose)
+                    });
             let before = std::mem::replace(&mut branch.first, first);
             if before == first {
                 continue;

@@ -27,6 +27,7 @@ impl State {
         let mut frame = Self {
             index: self.index,
             time_us: at_us,
+            rules: self.rules,
             policy: Policy {
                 tag_mode: TagMode::Off,
                 default_image: None,

@@ -9,7 +9,7 @@ use crate::model::{
     Attempt, DeviceGrant, MemberDemand, MemberPhase, Meter, PoolName, Quota, Run, TenantName,
     WorkloadSpec,
 };
-use crate::policy::quotas;
+use crate::policy::quotas::{self, Spare};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What is counted of each model, in the pools where that matters.
@@ -266,35 +266,39 @@ impl State {
             .saturating_sub(given_milli)
     }
 
-    /// Whether a waiting run that would borrow, tried like this, may have what a run of another tenant
-    /// borrows (so many thousandths), because its own has had less of what is lent: on every meter.
-    pub fn evens_out(
+    /// What another tenant can spare for a waiting run that is tried like this: the least of all meters. By a model's line
+    /// only what is of that model is taken (`holds_model`: whether the other does).
+    pub fn spare_for(
         &self,
         claimant: &Run,
         demand: &MemberDemand,
-        (borrower, held_milli, holds_model): (&TenantName, u64, bool),
+        (borrower, holds_model): (&TenantName, bool),
         given_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
         claimed_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
-    ) -> bool {
-        let Some(pool) = claimant
+    ) -> Spare {
+        let on = |meter: Meter<'_>| {
+            if meter.model.is_some() && !holds_model {
+                return Spare::default();
+            }
+            quotas::spare(
+                &self.tenants,
+                meter,
+                (&claimant.tenant, claimant.spec.gpu_milli()),
+                borrower,
+                |name| self.wanted_on(name, meter, claimed_milli(meter, name)),
+                |name| self.staying_on(name, meter, given_milli(meter, name)),
+            )
+        };
+        let meters = claimant
             .spec
             .pool
-            .as_ref()
-            .filter(|_| claimant.spec.preemptible)
-        else {
-            return false;
-        };
-        self.meters(pool, demand).all(|meter| {
-            (meter.model.is_none() || holds_model)
-                && quotas::may_even_out(
-                    &self.tenants,
-                    meter,
-                    (&claimant.tenant, claimant.spec.gpu_milli()),
-                    (borrower, held_milli),
-                    |name| self.wanted_on(name, meter, claimed_milli(meter, name)),
-                    |name| self.staying_on(name, meter, given_milli(meter, name)),
-                )
-        })
+            .iter()
+            .flat_map(|pool| self.meters(pool, demand));
+        let least = meters.map(on).reduce(|one, other| Spare {
+            borrowed_milli: one.borrowed_milli.min(other.borrowed_milli),
+            above_part_milli: one.above_part_milli.min(other.above_part_milli),
+        });
+        least.unwrap_or_default()
     }
 
     /// Whether a waiting run, tried like this, is owed what another tenant borrows: on one meter by

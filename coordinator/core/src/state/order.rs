@@ -6,9 +6,10 @@
 
 use super::{Filed, State};
 use crate::model::{
-    Levels, OVERDUE, Pool, PoolName, PoolOrder, QueuePlace, Run, RunId, TenantName, UserName,
-    WithinLevel, WorkloadSpec,
+    OVERDUE, Pool, PoolName, PoolOrder, Progression, QueuePlace, Run, RunId, TIME_SHARING_LEVEL,
+    TenantName, UserName, WorkloadSpec, level_of,
 };
+use std::cmp::Ordering;
 
 impl State {
     /// Files a run that waits where it stands now in each of its pools.
@@ -35,29 +36,29 @@ impl State {
         }
     }
 
-    /// Since when a waiting run stands before a live one of its tenant and priority, where their pool takes
-    /// those first that have had the least; `None`: it never will. Time is shared there: the other has
-    /// passed into a later level than that in which this one waits, and it goes on when its turn comes again.
-    pub fn goes_before_since_us(&self, waiting: &Run, live: &Run) -> Option<u64> {
-        let pool = self.pools.get(waiting.spec.pool.as_ref()?)?;
-        if pool.order != PoolOrder::LeastAttained || waiting.spec.priority != live.spec.priority {
-            return None;
-        }
-        let placed_us = live.held_since_us()?;
-        // Who has waited for as long as the pool lets a run wait goes before every level, and stays.
-        if due_us(live, pool) <= placed_us {
-            return None;
-        }
-        match self.derived.queues.place(waiting.id)?.level() {
-            OVERDUE => Some(placed_us),
-            level => Levels::standard()
-                .until_past_us(
-                    level - OVERDUE - 1,
-                    live.attained_gpu_milli_us(),
-                    live.held_milli(),
-                )
-                .map(|until_us| placed_us.saturating_add(until_us)),
-        }
+    /// The age bound of a pool that takes those first that have had the least; `None` for another order. Time is shared in
+    /// such a pool: a run gives way to one of an earlier level, and goes on when its turn comes again.
+    pub fn shares_time(&self, pool: &PoolName) -> Option<u64> {
+        let pool = self.pools.get(pool)?;
+        (pool.order == PoolOrder::LeastAttained).then(|| pool.age_bound_ms.saturating_mul(1000))
+    }
+
+    /// The same, once levels also decide between tenants that borrow, and runs move.
+    pub fn shares_time_across_tenants(&self, pool: &PoolName) -> Option<u64> {
+        self.shares_time(pool)
+            .filter(|_| self.rules >= TIME_SHARING_LEVEL)
+    }
+
+    /// How the level of a waiting run compares with that of a live one, where their pool shares time.
+    pub(super) fn compare_levels(
+        &self,
+        waiting: &Run,
+        live: &Run,
+        now_us: u64,
+    ) -> Option<Ordering> {
+        let age_bound_us = self.shares_time(waiting.spec.pool.as_ref()?)?;
+        let level = self.derived.queues.place(waiting.id)?.level();
+        Some(level.cmp(&Progression::of(live)?.level(now_us, age_bound_us)))
     }
 
     /// Runs of its tenant that would wait ahead of a resolved spec, were it submitted now.
@@ -126,23 +127,18 @@ fn place(
     submitted_us: u64,
     run: RunId,
 ) -> QueuePlace {
-    let level = if is_overdue {
-        OVERDUE
-    } else {
-        Levels::standard()
-            .of(attained_gpu_milli_us)
-            .saturating_add(OVERDUE + 1)
+    let (level, rank) = match order {
+        // Whoever came first has waited longest.
+        _ if is_overdue => (OVERDUE, 0),
+        PoolOrder::Fifo => (1, 0),
+        PoolOrder::ShortestPredicted => (1, predicted_ms.unwrap_or(u64::MAX)),
+        PoolOrder::LeastAttained => (level_of(attained_gpu_milli_us), 0),
     };
-    let within = match order {
-        PoolOrder::Fifo | PoolOrder::LeastAttained => WithinLevel::FirstSubmitted,
-        PoolOrder::ShortestPredicted => WithinLevel::ShortestPredicted,
-    };
-    let predicted_us = predicted_ms.map(|ms| ms.saturating_mul(1000));
     // Of places 0 goes first, of priorities the highest.
     QueuePlace::new(
         i32::MAX.abs_diff(spec.priority),
         level,
-        within.rank(level, spec.gpu_milli(), predicted_us),
+        rank,
         submitted_us,
         run,
     )

@@ -3,7 +3,9 @@
 
 use super::meters::live_grants;
 use super::{Event, Preemption, State};
-use crate::model::{MemberDemand, Meter, Run, RunId, RunPhase, StopReason, TenantName};
+use crate::model::{MemberDemand, Meter, NodeName, Run, RunId, RunPhase, StopReason, TenantName};
+use crate::policy::fits_now;
+use std::cmp::Ordering;
 
 impl State {
     pub(super) fn preempt_all(&mut self, preemptions: &[Preemption]) -> Vec<Event> {
@@ -55,8 +57,45 @@ impl State {
                 self.policy.minimum_run_ms / 1000
             ));
         }
-        self.claim_on(claimant, victim)
-            .ok_or_else(|| format!("{} may not take from {}", claimant.id, victim.id))
+        match &preemption.moves_to {
+            Some(node) => self.why_move(claimant, victim, node),
+            None => self
+                .claim_on(claimant, victim)
+                .ok_or_else(|| format!("{} may not take from {}", claimant.id, victim.id)),
+        }
+    }
+
+    fn why_move(&self, claimant: &Run, mover: &Run, to: &NodeName) -> Result<StopReason, String> {
+        if !self.may_move_for(claimant, mover) {
+            return Err(format!("{} may not be moved for {}", mover.id, claimant.id));
+        }
+        let has_room = self.nodes.get(to).is_some_and(|node| {
+            node.is_ready()
+                && mover.last_pool() == Some(&node.description.pool)
+                && fits_now(node, &self.policy.demand(&mover.spec)).is_ok()
+        });
+        if !has_room {
+            return Err(format!("{to} has no room for {}", mover.id));
+        }
+        Ok(StopReason::Moved {
+            claimant: claimant.id,
+        })
+    }
+
+    /// Whether a live run may be moved to make room for a waiting one: in a pool that shares time, a run on one node that is
+    /// smaller than a member of the other. So no two runs move each other in turn.
+    pub fn may_move_for(&self, claimant: &Run, mover: &Run) -> bool {
+        let (asks, holds) = (&claimant.spec, &mover.spec);
+        let shares_time = |pool| self.shares_time_across_tenants(pool).is_some();
+        holds.nodes == 1
+            && holds.gpu_milli().saturating_mul(asks.nodes.into()) < asks.gpu_milli()
+            && mover.is_stoppable()
+            && holds.serving.is_none()
+            && !asks.never_preempts
+            && (claimant.tenant != mover.tenant || asks.priority >= holds.priority)
+            && asks.pool == holds.pool
+            && holds.pool.as_ref() == mover.last_pool()
+            && asks.pool.as_ref().is_some_and(shares_time)
     }
 
     /// The run that another is stopped for, as long as it waits for that; `None`: that one leaves for
@@ -69,12 +108,8 @@ impl State {
 
     /// Whether anybody is stopping for this run.
     pub fn is_awaiting_others(&self, run: RunId) -> bool {
-        self.stopping_runs().any(|other| {
-            let reason = other
-                .last_attempt()
-                .and_then(|attempt| attempt.stopping.as_ref());
-            reason.and_then(StopReason::claimant) == Some(run)
-        })
+        self.stopping_runs()
+            .any(|other| other.stop_reason().and_then(StopReason::claimant) == Some(run))
     }
 
     /// Until when a run may not be preempted; 0 when nothing of it is alive.
@@ -86,7 +121,8 @@ impl State {
 
     /// By what right a waiting run may take the devices of a live one, as things are now. Within its tenant:
     /// a higher priority, or where the pool takes those first that have had the least, a level before the
-    /// other's. From another tenant: a guarantee that it borrows, or more than its part of what is lent.
+    /// other's. From another tenant: a guarantee that it borrows, or more than its part of what is lent; in such a pool
+    /// levels decide about what is lent before parts do.
     pub fn claim_on(&self, claimant: &Run, victim: &Run) -> Option<StopReason> {
         self.ways(&claimant.spec).iter().find_map(|way| {
             let now_us = self.time_us;
@@ -104,12 +140,7 @@ impl State {
         given_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
         claimed_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
     ) -> Option<StopReason> {
-        let stoppable = victim.spec.preemptible
-            && victim.phase == RunPhase::Active
-            && victim
-                .last_attempt()
-                .is_some_and(|attempt| attempt.stopping.is_none());
-        if !stoppable || claimant.spec.pool.as_ref() != victim.last_pool() {
+        if !victim.is_stoppable() || claimant.spec.pool.as_ref() != victim.last_pool() {
             return None;
         }
         let id = claimant.id;
@@ -120,8 +151,9 @@ impl State {
             if claimant.spec.priority > victim.spec.priority {
                 return Some(StopReason::Preempted { claimant: id });
             }
-            let since_us = self.goes_before_since_us(claimant, victim)?;
-            return (since_us <= now_us).then_some(StopReason::TimeSlice { claimant: id });
+            let goes_before = claimant.spec.priority == victim.spec.priority
+                && self.compare_levels(claimant, victim, now_us) == Some(Ordering::Less);
+            return goes_before.then_some(StopReason::TimeSlice { claimant: id });
         }
         let holds_model = demand.only_model.as_deref().is_some_and(|model| {
             let attempt = victim.last_attempt();
@@ -131,8 +163,22 @@ impl State {
         if self.reclaims_as(claimant, demand, borrower, &given_milli, &claimed_milli) {
             return Some(StopReason::Reclaimed { claimant: id });
         }
-        let borrowed = (&victim.tenant, victim.held_milli(), holds_model);
-        self.evens_out(claimant, demand, borrowed, &given_milli, &claimed_milli)
-            .then_some(StopReason::FairShare { claimant: id })
+        if !claimant.spec.preemptible {
+            return None;
+        }
+        let spare = self.spare_for(claimant, demand, borrower, &given_milli, &claimed_milli);
+        let levels = self
+            .shares_time_across_tenants(victim.last_pool()?)
+            .and_then(|_| self.compare_levels(claimant, victim, now_us));
+        let (most_milli, reason) = match levels.unwrap_or(Ordering::Equal) {
+            Ordering::Less => (spare.borrowed_milli, StopReason::TimeSlice { claimant: id }),
+            Ordering::Equal => (
+                spare.above_part_milli,
+                StopReason::FairShare { claimant: id },
+            ),
+            // It would be taken back at once, by its level.
+            Ordering::Greater => return None,
+        };
+        (victim.held_milli() <= most_milli?).then_some(reason)
     }
 }

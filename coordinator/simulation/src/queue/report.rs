@@ -1,7 +1,6 @@
 //! The figures of a simulation, by the definitions of the traces' own scorer.
 
-use super::{Cluster, Outcome, Replayed, Trace, TraceRun};
-use coordinator_core::scheduler::queue::Reason;
+use super::{Cluster, Outcome, Reason, Replayed, Trace, TraceRun};
 use serde::Serialize;
 
 const SECOND_US: f64 = 1e6;

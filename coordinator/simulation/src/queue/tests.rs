@@ -1,14 +1,17 @@
 //! A golden trace in small, the future kept from the policy, and inputs that are refused.
 
-mod platform;
-
 use super::*;
-use coordinator_core::scheduler::queue::Rules;
+use coordinator_core::model::PoolOrder;
 use std::fmt::Write as _;
 
 const JOBS: &str = include_str!("tests/philly/jobs.csv");
 const CLUSTER: &str = include_str!("tests/philly/cluster.json");
 const HEADER: &str = "job_id,submit,tenant,gpus,duration\n";
+const LEAST_ATTAINED: PoolSettings = PoolSettings {
+    order: PoolOrder::LeastAttained,
+    age_bound_ms: Some(12 * 86_400_000),
+    shares_time_across_tenants: true,
+};
 
 fn cluster(json: &str) -> Cluster {
     Cluster::read(json.as_bytes(), "cluster.json").expect("a cluster")
@@ -20,7 +23,7 @@ fn trace(csv: &str) -> Trace {
 
 fn replay(trace: &Trace, cluster: &Cluster) -> Outcome {
     let history = Trace::default();
-    simulate(trace, cluster, &history, &Rules::standard(), &mut |_| {}).expect("a replay")
+    simulate(trace, cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect("a replay")
 }
 
 fn schedule(trace: &Trace, cluster: &Cluster) -> String {
@@ -40,10 +43,7 @@ fn four_days_of_philly_come_to_these_figures() {
 #[test]
 fn every_run_gets_its_time_on_consolidated_nodes_and_no_gpu_is_given_twice() {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
-    check_schedule(&trace, &cluster, &replay(&trace, &cluster));
-}
-
-fn check_schedule(trace: &Trace, cluster: &Cluster, outcome: &Outcome) {
+    let outcome = replay(&trace, &cluster);
     // At equal moments what is freed comes before what is taken.
     let mut changes: Vec<(u64, bool, u32, u32)> = Vec::new();
     for (run, replayed) in trace.runs.iter().zip(&outcome.runs) {
@@ -79,10 +79,6 @@ fn check_schedule(trace: &Trace, cluster: &Cluster, outcome: &Outcome) {
 
 #[test]
 fn what_is_decided_before_a_moment_does_not_depend_on_what_comes_after() {
-    check_causality(&replay);
-}
-
-fn check_causality(replay: &dyn Fn(&Trace, &Cluster) -> Outcome) {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
     let known = replay(&trace, &cluster);
     for at_us in [40_000_000_000_u64, 170_000_000_000, 400_000_000_000] {
@@ -137,7 +133,23 @@ fn check_causality(replay: &dyn Fn(&Trace, &Cluster) -> Outcome) {
 }
 
 #[test]
-fn a_partitioned_cluster_keeps_every_run_on_its_tenants_nodes() {
+fn a_gang_that_does_not_fill_its_nodes_is_charged_for_what_it_asked() {
+    let cluster = cluster(
+        r#"{"mode": "shared", "nodes": [{"prefix": "n", "count": 3, "gpus": 8}],
+            "tenants": {"x": {"quota": 16}, "y": {"quota": 8}}}"#,
+    );
+    // Both runs of x are within its quota of 16, so that y has nothing to take back.
+    let trace = trace(&format!("{HEADER}1,0,x,12,100\n2,0,x,4,100\n3,1,y,8,10\n"));
+    insta::assert_snapshot!(schedule(&trace, &cluster), @r"
+    job_id,segment,start,end,nodes
+    1,0,0,100,n0000:8;n0001:4
+    2,0,0,100,n0002:4
+    3,0,100,110,n0000:8
+    ");
+}
+
+#[test]
+fn each_tenant_of_a_partitioned_cluster_has_a_pool_of_its_own() {
     let cluster = cluster(
         r#"{"mode": "partition", "nodes": [{"id": "a", "gpus": 8, "tenant": "x"},
             {"prefix": "b", "count": 1, "gpus": 4, "tenant": "y"}],
@@ -148,10 +160,25 @@ fn a_partitioned_cluster_keeps_every_run_on_its_tenants_nodes() {
     ));
     insta::assert_snapshot!(schedule(&trace, &cluster), @r"
     job_id,segment,start,end,nodes
-    1,0,5,15,a:8
+    1,0,0,10,a:8
     2,0,0,10,b0000:4
     3,0,10,15,b0000:1
-    4,0,0,5,a:1
+    4,0,10,15,a:1
+    ");
+}
+
+#[test]
+fn an_owner_has_its_quota_back_once_the_borrower_has_run_for_its_first_while() {
+    let cluster = cluster(
+        r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 8}],
+            "tenants": {"x": {"quota": 0}, "y": {"quota": 8}}}"#,
+    );
+    let trace = trace(&format!("{HEADER}1,0.25,x,8,100\n2,10.5,y,8,10\n"));
+    insta::assert_snapshot!(schedule(&trace, &cluster), @r"
+    job_id,segment,start,end,nodes
+    1,0,0.25,30.25,a:8
+    1,1,40.25,140.25,a:8
+    2,0,30.25,40.25,a:8
     ");
 }
 
@@ -171,28 +198,22 @@ fn a_preempted_run_pays_for_it_and_times_stay_exact() {
 }
 
 #[test]
-fn a_history_that_proved_itself_orders_equal_runs() {
+fn a_history_foretells_durations_where_the_pool_goes_by_them() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 1}], "tenants": {"x": {"quota": 1}}}"#,
     );
-    let mut history = "job_id,submit,tenant,gpus,duration,name\n".to_owned();
-    for number in 0..80 {
-        let (name, duration) = if number % 2 == 0 {
-            ("long", 900)
-        } else {
-            ("short", 60)
-        };
-        let submit = number * 1_000 - 100_000;
-        writeln!(history, "h{number},{submit},x,1,{duration},{name}").expect("a string takes all");
-    }
+    let history = "job_id,submit,tenant,gpus,duration,name\n\
+        h1,-9000,x,1,900,long\nh2,-8000,x,1,900,long\nh3,-7000,x,1,900,long\n\
+        h4,-6000,x,1,60,short\nh5,-5000,x,1,60,short\nh6,-4000,x,1,60,short\n";
     let jobs = "job_id,submit,tenant,gpus,duration,name\n\
-                first,0,x,1,10,other\na,1,x,1,900,long\nb,2,x,1,60,short\n";
-    let (trace, history) = (
-        trace(jobs),
-        Trace::read_history(history.as_bytes(), "before.csv").expect("a history"),
-    );
+        first,0,x,1,10,other\na,1,x,1,900,long\nb,2,x,1,60,short\n";
+    let history = Trace::read_history(history.as_bytes(), "before.csv").expect("a history");
+    let settings = PoolSettings {
+        order: PoolOrder::ShortestPredicted,
+        ..LEAST_ATTAINED
+    };
     let ends = |history: &Trace| -> Vec<u64> {
-        simulate(&trace, &cluster, history, &Rules::standard(), &mut |_| {})
+        simulate(&trace(jobs), &cluster, history, settings, &mut |_| {})
             .expect("a replay")
             .runs
             .iter()
@@ -269,22 +290,17 @@ fn a_wrong_cluster_is_refused_with_what_is_allowed() {
 }
 
 #[test]
-fn runs_that_the_cluster_cannot_serve_are_refused_before_anything_is_replayed() {
+fn what_the_platform_would_refuse_is_refused_before_anything_is_replayed() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"prefix": "n", "count": 2, "gpus": 8}],
             "tenants": {"x": {"quota": 16}}}"#,
     );
     let mut said = String::new();
     for row in ["1,0,y,1,1", "1,0,x,17,1"] {
+        let trace = trace(&format!("{HEADER}{row}\n"));
         let history = Trace::default();
-        let refusal = simulate(
-            &trace(&format!("{HEADER}{row}\n")),
-            &cluster,
-            &history,
-            &Rules::standard(),
-            &mut |_| {},
-        )
-        .expect_err("no room");
+        let refusal =
+            simulate(&trace, &cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect_err("no room");
         writeln!(
             said,
             "{} | {}",
@@ -295,7 +311,7 @@ fn runs_that_the_cluster_cannot_serve_are_refused_before_anything_is_replayed() 
     }
     insta::assert_snapshot!(said, @r#"
     run "1" is of tenant "y", which the cluster does not have | x
-    run "1" asks for 17 GPUs at once, which no set of nodes of the cluster can hold | up to 16 GPUs, on whole nodes and part of one
+    run "1" asks for 17 GPUs at once, and the platform refuses it: 3 nodes are asked for, and pool pool-0 has 2 that can hold a member | 
     "#);
 }
 

@@ -8,7 +8,7 @@ use std::io::{BufRead, Read};
 
 const NEEDED: [&str; 5] = ["job_id", "submit", "tenant", "gpus", "duration"];
 const HINT: &str =
-    "a trace has the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred";
+    "a trace has the columns job_id,submit,tenant,gpus,duration and optionally user,name";
 
 /// One run of a trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,8 +25,6 @@ pub struct TraceRun {
     pub duration_us: u64,
     /// Who submitted it and what it is called, where the trace says so: what a predictor groups by.
     pub kind: Option<String>,
-    /// Duration as estimated at submission, where the trace says so.
-    pub predicted_us: Option<u64>,
 }
 
 /// Runs in the order of their file.
@@ -171,8 +169,5 @@ fn read_run<'a>(
                 name.unwrap_or_default()
             )),
         },
-        predicted_us: cell("pred")
-            .map(|text| positive("pred", text))
-            .transpose()?,
     })
 }

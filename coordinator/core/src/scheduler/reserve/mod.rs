@@ -88,8 +88,13 @@ pub fn waits_since_us(run: &Run) -> u64 {
         .unwrap_or(run.submitted_us)
 }
 
-/// From when devices are kept for a run that finds no room.
+/// From when devices are kept for a run that finds no room. Where time is shared, none are kept for a run that is past the
+/// first level: others are meant to pass it until the age bound, and devices would idle for nothing.
 pub fn due_us(state: &State, run: &Run) -> u64 {
+    let place = state.queues().place(run.id);
+    if place.is_some_and(|place| place.level() > 1) {
+        return u64::MAX;
+    }
     waits_since_us(run).saturating_add(state.policy().reservation_after_ms.saturating_mul(1000))
 }
 

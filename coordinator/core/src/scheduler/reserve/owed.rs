@@ -7,10 +7,11 @@
 use super::holders::{End, Holder, UNKNOWN_US};
 use super::offers::offer;
 use super::{Keeper, Reservation};
-use crate::model::{MemberDemand, MemberKey, Node, NodeName, Run};
+use crate::model::{MemberDemand, MemberKey, Node, NodeName, Run, TenantName};
 use crate::policy::fits_empty;
 use crate::scheduler::reach::nodes_to_ask;
 use crate::state::{MemberPlacement, Placement};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long who gives way has to save what it has, as the agents grant it.
 pub const GRACE_US: u64 = 30_000_000;
@@ -32,11 +33,29 @@ impl Keeper<'_> {
         let state = self.state;
         let pool = run.spec.pool.as_ref()?;
         self.count(placed, kept);
-        let gives = |tenant: &_| state.is_owed_by(run, demand, tenant);
+        let holders = state.stoppable(pool).into_iter().flat_map(BTreeMap::keys);
+        let owing: BTreeSet<&TenantName> = holders
+            .filter(|tenant| state.is_owed_by(run, demand, tenant))
+            .collect();
+        let gives_way = |other: &Run| {
+            let has_right = || {
+                let right =
+                    state.claim_beside((run, demand), other, self.now_us, |_, _| 0, |_, _| 0);
+                right.is_some()
+            };
+            if other.tenant == run.tenant {
+                return other.spec.priority < run.spec.priority && has_right();
+            }
+            // Only where quota is stated by model do the runs of one tenant differ in what they owe.
+            owing.contains(&other.tenant)
+                && other.is_stoppable()
+                && (demand.only_model.is_none() || has_right())
+        };
+        let gives = |tenant: &TenantName| owing.contains(tenant);
         let mut offers: Vec<OwedOffer<'_>> = nodes_to_ask(state, pool, demand, gives)
             .into_iter()
             .filter(|name| is_offered(name))
-            .filter_map(|name| self.owed_offer(run, demand, name))
+            .filter_map(|name| self.owed_offer(run, demand, name, &gives_way))
             .collect();
         offers.sort_unstable();
         let members = run.spec.nodes as usize;
@@ -70,6 +89,7 @@ impl Keeper<'_> {
         run: &Run,
         demand: &MemberDemand,
         name: &'n NodeName,
+        gives_way: &dyn Fn(&Run) -> bool,
     ) -> Option<OwedOffer<'n>> {
         let node = self.state.nodes().get(name)?;
         if run.spec.pool.as_ref() != Some(&node.description.pool)
@@ -81,7 +101,7 @@ impl Keeper<'_> {
         let mut holders: Vec<Holder> = node
             .members
             .iter()
-            .filter_map(|key| self.until_it_gives_way(run, demand, node, *key))
+            .filter_map(|key| self.until_it_gives_way(node, *key, gives_way))
             .collect();
         holders.extend(self.beside.get(name).into_iter().flatten().cloned());
         let offer = offer(node, demand, &holders, self.now_us)?;
@@ -92,17 +112,13 @@ impl Keeper<'_> {
     /// What a member holds, and until when: sooner than it would end where that is owed to the run.
     fn until_it_gives_way(
         &self,
-        run: &Run,
-        demand: &MemberDemand,
         node: &Node,
         key: MemberKey,
+        gives_way: &dyn Fn(&Run) -> bool,
     ) -> Option<Holder> {
         let mut holder = Holder::of(self.state, node, key)?;
         let held_by = self.state.runs().get(&key.run)?;
-        let claim =
-            self.state
-                .claim_beside((run, demand), held_by, self.now_us, |_, _| 0, |_, _| 0);
-        if claim.is_some() {
+        if gives_way(held_by) {
             let from_us = self.state.exempt_until_us(held_by).max(self.now_us);
             let ends_us = holder.end.moment(self.now_us).at_us(self.now_us);
             holder.end = End::At(ends_us.min(from_us.saturating_add(GRACE_US)));

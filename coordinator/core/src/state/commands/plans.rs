@@ -1,7 +1,7 @@
 //! What the scheduler proposes, and what time brings about.
 
 use super::{Applied, Record};
-use crate::model::{Decision, DeviceId, NodeName, OutboxBody, RunId};
+use crate::model::{Decision, DeviceId, NodeName, OutboxBody, RunId, TIME_SHARING_LEVEL};
 use crate::state::{Event, Outcome, State};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,11 @@ pub struct Preempt {
 }
 
 impl Applied for Preempt {
+    fn feature_level(&self) -> u32 {
+        let moves = self.preemptions.iter().any(|one| one.moves_to.is_some());
+        if moves { TIME_SHARING_LEVEL } else { 1 }
+    }
+
     fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
         Ok(state.preempt_all(&self.preemptions))
     }
@@ -58,6 +63,7 @@ impl Applied for Preempt {
                 run,
                 attempt,
                 claimant,
+                ..
             } = preemption;
             format!("{run}/{attempt} for {claimant}")
         });
@@ -132,4 +138,7 @@ pub struct Preemption {
     pub attempt: u32,
     /// The run that it gives way to.
     pub claimant: RunId,
+    /// Present where it only moves: a node that has room for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moves_to: Option<NodeName>,
 }

@@ -14,6 +14,7 @@ mod reclaim;
 mod reserve;
 mod reserve_kept;
 mod sharing;
+mod time_sharing;
 mod topology;
 
 use crate::fixtures::*;

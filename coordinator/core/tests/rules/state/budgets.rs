@@ -305,6 +305,7 @@ fn a_run_over_budget_has_nobody_stopped_for_it() {
             run: borrower,
             attempt: 1,
             claimant: RunId(2),
+            moves_to: None,
         }],
     }));
     assert!(

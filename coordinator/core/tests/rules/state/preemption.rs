@@ -13,6 +13,7 @@ fn preempt(world: &World, run: RunId, claimant: RunId) -> Command {
             run,
             attempt: world.run(run).attempts.len() as u32,
             claimant,
+            moves_to: None,
         }],
     })
 }
@@ -161,6 +162,7 @@ fn stale_and_wrong_preemptions_are_refused_one_by_one() {
             run,
             attempt,
             claimant,
+            moves_to: None,
         };
         let events = world.apply(Command::Preempt(commands::Preempt {
             preemptions: vec![preemption],
@@ -174,11 +176,13 @@ fn stale_and_wrong_preemptions_are_refused_one_by_one() {
         run: first,
         attempt: 2,
         claimant: owner,
+        moves_to: None,
     };
     let good = Preemption {
         run: second,
         attempt: 1,
         claimant: owner,
+        moves_to: None,
     };
     let events = world.apply(Command::Preempt(commands::Preempt {
         preemptions: vec![stale, good],

@@ -277,6 +277,7 @@ fn a_class_that_stops_nobody_goes_first_and_waits_for_room() {
             run: running,
             attempt: 1,
             claimant: patient,
+            moves_to: None,
         }],
     }));
     assert!(

@@ -10,16 +10,16 @@
 //! 89,389): the schedule says what it asked for, and its tenant's quota is raised by the rest for as long,
 //! so that nobody is charged for a shape that the platform does not have.
 
-use super::engine::{Outcome, PROGRESS_EVERY, Progress, Replayed, Segment, unknown_tenant};
 use super::fairness::{Fairness, Tally};
+use super::outcome::{Outcome, Reason, Replayed, Segment};
 use super::{Cluster, Mode, Trace, TraceRun};
 use coordinator_core::model::{
-    DeviceDescription, DeviceId, DeviceWiring, EndKind, InvalidName, NodeDescription, NodeName,
-    PoolName, PoolOrder, RunId, RunPhase, StopReason, TagMode, TenantName, UserName, WorkloadSpec,
+    DeviceDescription, DeviceId, DeviceWiring, EndKind, FEATURE_LEVEL, InvalidName,
+    NodeDescription, NodeName, PoolName, PoolOrder, RunId, RunPhase, StopReason,
+    TIME_SHARING_LEVEL, TagMode, TenantName, UserName, WorkloadSpec,
 };
 use coordinator_core::policy::Refusal;
 use coordinator_core::scheduler::Trial;
-use coordinator_core::scheduler::queue::Reason;
 use coordinator_core::state::commands;
 use coordinator_core::state::{Command, Event, QuotaChange, State};
 use std::cmp::Reverse;
@@ -33,6 +33,17 @@ const GPU_MODEL: &str = "GPU";
 const FORGOTTEN_US: u64 = 100 * 24 * 3_600 * 1_000_000;
 /// Records for the books that the state gathers before they are let go: nobody reads them here.
 const GATHERED_RECORDS: usize = 4_096;
+/// Events between two reports of progress.
+const PROGRESS_EVERY: u64 = 1_024;
+
+/// How far a simulation is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progress {
+    /// Runs that ended.
+    pub ended: usize,
+    /// Simulated time.
+    pub now_us: u64,
+}
 
 /// What an operator sets of the pool that a trace is replayed in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +52,8 @@ pub struct PoolSettings {
     pub order: PoolOrder,
     /// After how long in all a run goes first whatever the order; absent: as pools have it.
     pub age_bound_ms: Option<u64>,
+    /// Whether levels decide between tenants too, and runs move, as they do on a platform of today.
+    pub shares_time_across_tenants: bool,
 }
 
 /// A run that is under way.
@@ -81,7 +94,7 @@ struct Replay<'a> {
 ///
 /// Refuses a tenant that the cluster does not know, a run that its nodes can never hold, and quotas that
 /// the platform refuses.
-pub fn simulate_platform(
+pub fn simulate(
     trace: &Trace,
     cluster: &Cluster,
     history: &Trace,
@@ -148,6 +161,14 @@ pub fn simulate_platform(
 /// The platform before the first run: pools, nodes, tenants and their quotas.
 fn found(trace: &Trace, cluster: &Cluster, settings: PoolSettings) -> Result<Trial, Refusal> {
     let mut trial = Trial::new(State::default(), 0);
+    let level = match settings.shares_time_across_tenants {
+        true => FEATURE_LEVEL,
+        false => TIME_SHARING_LEVEL - 1,
+    };
+    ask(
+        &mut trial,
+        Command::AdoptRules(commands::AdoptRules { level }),
+    )?;
     // Traces carry no tags, and who pays is not asked here.
     let mut policy = trial.state().policy().clone();
     policy.tag_mode = TagMode::Off;
@@ -278,6 +299,16 @@ fn pool_name(pool: usize) -> Result<PoolName, InvalidName> {
 
 fn tenant_name(tenant: usize) -> Result<TenantName, InvalidName> {
     TenantName::new(&format!("tenant-{tenant}"))
+}
+
+/// The refusal of a run whose tenant has no quota.
+fn unknown_tenant<'a>(run: &TraceRun, known: impl Iterator<Item = &'a str>) -> Refusal {
+    Refusal::invalid(format!(
+        "run {:?} is of tenant {:?}, which the cluster does not have",
+        run.name, run.tenant
+    ))
+    .allowed(known.collect::<Vec<_>>().join(", "))
+    .hint("add the tenant and its quota to the cluster's file")
 }
 
 fn unnamed(error: InvalidName) -> Refusal {
@@ -612,9 +643,10 @@ impl Replay<'_> {
             .state()
             .runs()
             .get(&id)
-            .and_then(|run| run.last_attempt()?.stopping.clone());
+            .and_then(|run| run.stop_reason().cloned());
         let reason = match stopping {
             Some(StopReason::Reclaimed { .. }) => Reason::Reclaimed,
+            Some(StopReason::Moved { .. }) => Reason::Moved,
             Some(reason) if reason.claimant().is_some() => Reason::Displaced,
             _ => return false,
         };

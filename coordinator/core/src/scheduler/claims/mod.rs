@@ -1,0 +1,232 @@
+//! Which runs give way to those that may take from them, and never one that does not make room.
+//!
+//! The runs that a pass refused claim in turn: first what a guarantee or a priority owes them, and only if nobody is owed
+//! anything their share of what is lent and of time. For each claim [`shortlist`] names the nodes that might do, and
+//! [`victims`] chooses among them. What claims together would take from a tenant is counted over all of them.
+
+mod amounts;
+mod occupancy;
+mod shortlist;
+mod victims;
+
+pub use occupancy::Occupancy;
+
+use super::pass::Awaited;
+use super::{Plan, Reservation};
+use crate::model::{
+    MemberDemand, MemberKey, Meter, Node, NodeName, PoolName, Run, RunId, TenantName,
+};
+use crate::policy::quotas::{self, MostLent};
+use crate::state::{MemberPlacement, Preemption, State};
+use amounts::Amounts;
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use victims::Claim;
+
+/// Claims looked at in one plan. Each may look at every node of the pool; the next plan, after these
+/// have been applied, looks at the next.
+const MOST_CLAIMS: usize = 32;
+
+/// Proposes who gives way to the runs that were refused, in their order. What is kept for a guaranteed run
+/// is no room for another's claim, nor is what those will have who await others' end.
+pub fn propose<'a>(
+    state: &'a State,
+    pool: &'a PoolName,
+    (refused, awaiting): (&[RunId], &'a BTreeMap<RunId, Awaited>),
+    (kept, occupancy): (&'a [Reservation], &mut Occupancy),
+    now_us: u64,
+    plan: &mut Plan,
+) {
+    if refused.is_empty() {
+        return;
+    }
+    let mut holders = Holders::of(state, pool, std::mem::take(occupancy));
+    for (id, awaited) in awaiting {
+        let Some(run) = state.runs().get(id) else {
+            continue;
+        };
+        // Nobody knows yet on which of the models that it accepts it will be.
+        let asked = run.spec.gpu_milli();
+        let open = state
+            .tenants()
+            .metered_models(pool)
+            .filter(|model| Meter::of_model(pool, model).is_open_to(run.spec.gpu_model.as_deref()))
+            .map(|model| (model, asked));
+        holders.claimed.add(state, &run.tenant, asked, open);
+        for member in &awaited.members {
+            let awaited = (run, &awaited.demand, member);
+            let node = holders.awaited.entry(&member.node).or_default();
+            node.push(awaited);
+        }
+    }
+    let for_good = |kept: &&Reservation| kept.guaranteed && !kept.is_owed_at_once(state, now_us);
+    for reservation in kept.iter().filter(for_good) {
+        for member in &reservation.members {
+            holders.kept.insert(&member.node, reservation.run);
+        }
+    }
+    let waiting = (refused, awaiting);
+    if !claim_in_turn(state, pool, waiting, &mut holders, now_us, plan) {
+        let used = |name: &TenantName| state.used_milli(name, pool);
+        holders.shared = Some(MostLent::of(state.tenants(), pool, used));
+        claim_in_turn(state, pool, waiting, &mut holders, now_us, plan);
+    }
+    *occupancy = holders.occupancy.into_inner();
+}
+
+/// Each run that was refused claims in turn; whether anybody gives way.
+fn claim_in_turn<'a>(
+    state: &'a State,
+    pool: &'a PoolName,
+    (refused, awaiting): (&[RunId], &BTreeMap<RunId, Awaited>),
+    holders: &mut Holders<'a>,
+    now_us: u64,
+    plan: &mut Plan,
+) -> bool {
+    let before = plan.preemptions.len();
+    // The first of each line, then the second of each: an owner of many equal runs has all that it is
+    // owed back at once, and not one by one as each gets its devices.
+    let mut lines: VecDeque<_> = refused
+        .iter()
+        .take(MOST_CLAIMS)
+        .filter_map(|id| state.runs().get(id))
+        .map(|run| {
+            let line = state.queues().line_from(run);
+            // Others are leaving already, and it waits for them.
+            line.filter(|id| !awaiting.contains_key(id))
+        })
+        .collect();
+    for _ in 0..MOST_CLAIMS {
+        let Some(mut line) = lines.pop_front() else {
+            break;
+        };
+        let Some(run) = line.next().and_then(|id| state.runs().get(&id)) else {
+            continue;
+        };
+        let ways = state.ways(&run.spec);
+        let claim_as = |demand| Claim::new((state, pool), run, demand, holders, now_us);
+        // Where quota is stated by model, on the first model on which others make room.
+        let mut in_vain = false;
+        let found = ways.iter().find_map(|demand| {
+            let mut claim = claim_as(demand);
+            let victims = claim.victims();
+            in_vain |= claim.seeks_a_part;
+            if let Some(at_us) = claim.again_at_us {
+                plan.look_again_at(at_us);
+            }
+            let (victims, nodes) = victims.filter(|(victims, _)| !victims.is_empty())?;
+            Some((victims, nodes, claim.given, demand))
+        });
+        // What gives way to those before it may be enough for another of its models.
+        let has_room = |demand| claim_as(demand).has_room();
+        let found = found.filter(|_| ways.len() == 1 || !ways.iter().any(has_room));
+        let Some((victims, nodes, given, demand)) = found else {
+            // Nor would it make room for its equals.
+            holders.vain_shares += usize::from(in_vain);
+            continue;
+        };
+        lines.push_back(line);
+        holders.given = given;
+        holders.nodes_taken.extend(nodes);
+        holders.stopped.extend(&victims);
+        let asked = run.spec.gpu_milli();
+        let of_model = demand.only_model.as_deref().map(|model| (model, asked));
+        holders
+            .claimed
+            .add(state, &run.tenant, asked, of_model.into_iter());
+        plan.preemptions
+            .extend(victims.into_iter().filter_map(|victim| {
+                Some(Preemption {
+                    run: victim,
+                    attempt: state.runs().get(&victim)?.last_attempt()?.number,
+                    claimant: run.id,
+                    moves_to: None,
+                })
+            }));
+    }
+    plan.preemptions.len() > before
+}
+
+/// Who holds what of a pool, and what is claimed of it so far.
+struct Holders<'a> {
+    /// Brought up to date by the first claim that has anybody to take from.
+    occupancy: RefCell<Occupancy>,
+    /// Tenants with runs that may be stopped, and that may hold more than is guaranteed to them.
+    borrowers: Vec<&'a TenantName>,
+    /// What will be used once those who are stopping have gone.
+    claimed: Amounts,
+    /// What the plan lets be given back.
+    given: Amounts,
+    nodes_taken: BTreeSet<NodeName>,
+    /// Nodes with devices that are kept, and for which run.
+    kept: BTreeMap<&'a NodeName, RunId>,
+    /// Runs that give way to claims before.
+    stopped: BTreeSet<RunId>,
+    /// What those will have of each node who await others' end.
+    awaited: BTreeMap<&'a NodeName, Vec<AwaitedMember<'a>>>,
+    /// Who has most of what is lent, once nobody has anything to claim by guarantee or priority: only then
+    /// is anybody stopped for the sake of sharing.
+    shared: Option<MostLent<'a>>,
+    /// Claims to a part of it that ended in vain.
+    vain_shares: usize,
+}
+
+/// A run that awaits others' end, and one member of it as it will be then.
+type AwaitedMember<'a> = (&'a Run, &'a MemberDemand, &'a MemberPlacement);
+
+impl<'a> Holders<'a> {
+    fn of(state: &'a State, pool: &PoolName, occupancy: Occupancy) -> Self {
+        let tenants = state.tenants();
+        // Most tenants are teams within their quota, from which no other tenant takes anything.
+        let is_within_quota = |tenant: &TenantName| {
+            let line = quotas::line(tenants, tenant, pool);
+            line.is_some_and(|line| state.used_milli(tenant, pool) <= line.quota_milli)
+                && tenants.below(Some(tenant)).next().is_none()
+                && !tenants.is_metered_by_model(pool)
+        };
+        let stoppable = state.stoppable(pool).into_iter().flat_map(BTreeMap::keys);
+        Self {
+            occupancy: occupancy.into(),
+            borrowers: stoppable.filter(|name| !is_within_quota(name)).collect(),
+            claimed: Amounts::default(),
+            given: Amounts::default(),
+            nodes_taken: BTreeSet::new(),
+            kept: BTreeMap::new(),
+            stopped: BTreeSet::new(),
+            awaited: BTreeMap::new(),
+            shared: None,
+            vain_shares: 0,
+        }
+    }
+
+    /// Whether a node is neither taken by a claim before nor kept for another run.
+    fn is_open_to(&self, run: &Run, node: &NodeName) -> bool {
+        let kept_for = self.kept.get(node);
+        !self.nodes_taken.contains(node) && kept_for.is_none_or(|kept_for| *kept_for == run.id)
+    }
+
+    /// A node as it is for who claims now: with what is awaited there by others.
+    fn seen<'n>(&self, node: &'n Node) -> Cow<'n, Node> {
+        let Some(awaited) = self.awaited.get(&node.description.name) else {
+            return Cow::Borrowed(node);
+        };
+        let mut seen = node.clone();
+        for (run, demand, member) in awaited {
+            let key = MemberKey {
+                run: run.id,
+                attempt: run.next_attempt(),
+                member: 0,
+            };
+            seen.cpu_reserved_milli += demand.cpu_milli;
+            seen.memory_reserved_mib += demand.memory_mib;
+            let devices = node.description.devices.iter().zip(&mut seen.devices);
+            for (device, grants) in
+                devices.filter(|(device, _)| member.devices.contains(&device.id))
+            {
+                grants.add(key, demand.grant_on(device.memory_mib));
+            }
+        }
+        Cow::Owned(seen)
+    }
+}

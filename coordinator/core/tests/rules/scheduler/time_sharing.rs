@@ -1,0 +1,150 @@
+//! Pools that take those first that have had the least: levels decide between tenants that borrow, and small runs move.
+
+use crate::fixtures::*;
+use coordinator_core::model::{
+    EndKind, PoolOrder, RunId, StopReason, TIME_SHARING_LEVEL, WorkloadSpec,
+};
+use coordinator_core::scheduler::plan;
+use coordinator_core::state::{Command, Event, Preemption, commands};
+
+const MINUTE_US: u64 = 60_000_000;
+/// Longer than one GPU runs in the first level, and shorter than it does in the first two.
+const HOUR_US: u64 = 60 * MINUTE_US;
+
+fn sharing_time(nodes: &[(&str, &str)], level: u32) -> World {
+    let mut world = World::with_nodes(nodes);
+    world.accept(Command::AdoptRules(commands::AdoptRules { level }));
+    world.order(PoolOrder::LeastAttained, None);
+    world
+}
+
+fn reason(world: &World, run: RunId) -> Option<StopReason> {
+    world.run(run).stop_reason().cloned()
+}
+
+/// Three GPUs: one is the quota of `nlp`, which uses it; `ads` and `vision` borrow one each.
+fn lent_evenly(level: u32) -> (World, RunId) {
+    let mut world = sharing_time(&[("node-1", "3xA100-80G")], level);
+    world.quota("nlp", 1, None, None);
+    world.submit_for("nlp", gpus(1));
+    let long = world.submit_for("ads", gpus(1));
+    world.plan_and_place();
+    world.now_us += HOUR_US;
+    world.submit_for("vision", gpus(1));
+    world.plan_and_place();
+    world.now_us += MINUTE_US;
+    (world, long)
+}
+
+#[test]
+fn an_earlier_level_takes_what_another_tenant_borrows_and_never_its_quota() {
+    let (mut world, long) = lent_evenly(TIME_SHARING_LEVEL);
+    let short = world.submit_for("vision", gpus(1));
+    world.submit_for("vision", gpus(1));
+    assert_eq!(world.plan_and_preempt(), [long]);
+    let by_level = StopReason::TimeSlice { claimant: short };
+    assert_eq!(reason(&world, long), Some(by_level));
+    world.end(long, 0, EndKind::Stopped);
+    assert_eq!(world.plan_and_place(), [short]);
+    world.now_us += MINUTE_US;
+    assert_eq!(
+        world.plan_and_preempt(),
+        [],
+        "ads lacks its part, and has had more"
+    );
+}
+
+#[test]
+fn levels_count_within_a_tenant_alone_until_every_coordinator_knows_better() {
+    let (mut world, _) = lent_evenly(TIME_SHARING_LEVEL - 1);
+    world.submit_for("vision", gpus(1));
+    assert_eq!(world.plan_and_preempt(), []);
+}
+
+#[test]
+fn the_latest_level_gives_way_first_although_it_has_more_to_lose() {
+    let mut world = sharing_time(&[("node-1", "2xA100-80G")], TIME_SHARING_LEVEL);
+    let oldest = world.submit(gpus(1));
+    world.plan_and_place();
+    world.now_us += 4 * HOUR_US;
+    world.submit(gpus(1));
+    world.plan_and_place();
+    world.now_us += HOUR_US;
+    world.submit(gpus(1));
+    assert_eq!(world.plan_and_preempt(), [oldest]);
+}
+
+/// Two nodes of four GPUs, each with one run of a GPU, and a run that waits for a whole node.
+fn scattered(mut world: World, small: WorkloadSpec) -> (World, [RunId; 2], RunId) {
+    let smalls = ["node-1", "node-2"].map(|node| {
+        let run = world.submit(small.clone());
+        world.place_on(run, &[(node, &[0])]);
+        run
+    });
+    world.now_us += MINUTE_US;
+    let large = world.submit(gpus(4));
+    (world, smalls, large)
+}
+
+const TWO_NODES: &[(&str, &str)] = &[("node-1", "4xA100-80G"), ("node-2", "4xA100-80G")];
+
+#[test]
+fn a_small_run_moves_so_that_a_large_one_fits_and_both_run() {
+    let world = sharing_time(TWO_NODES, TIME_SHARING_LEVEL);
+    let (mut world, smalls, large) = scattered(world, gpus(1));
+    let [moved] = world.plan_and_preempt()[..] else {
+        panic!("one of {smalls:?} moves");
+    };
+    assert_eq!(
+        reason(&world, moved),
+        Some(StopReason::Moved { claimant: large })
+    );
+    assert_eq!(world.plan_and_preempt(), [], "no other moves meanwhile");
+    world.end(moved, 0, EndKind::Stopped);
+    assert_eq!(world.plan_and_place(), [large, moved]);
+}
+
+#[test]
+fn nothing_moves_while_a_cancelled_run_is_about_to_make_room() {
+    let nodes = [TWO_NODES, &[("node-3", "4xA100-80G")]].concat();
+    let mut world = sharing_time(&nodes, TIME_SHARING_LEVEL);
+    let leaving = world.submit(gpus(4));
+    world.place_on(leaving, &[("node-3", &[0, 1, 2, 3])]);
+    let (mut world, ..) = scattered(world, gpus(1));
+    assert!(!plan(&world.state, world.now_us).is_empty());
+    world.cancel(leaving);
+    assert!(plan(&world.state, world.now_us).is_empty());
+}
+
+#[test]
+fn nothing_moves_in_other_pools_by_older_rules_or_against_its_will() {
+    let unmovable = WorkloadSpec {
+        preemptible: false,
+        ..gpus(1)
+    };
+    for (world, small) in [
+        (World::with_nodes(TWO_NODES), gpus(1)),
+        (sharing_time(TWO_NODES, TIME_SHARING_LEVEL - 1), gpus(1)),
+        (sharing_time(TWO_NODES, TIME_SHARING_LEVEL), unmovable),
+    ] {
+        let (world, ..) = scattered(world, small);
+        assert!(plan(&world.state, world.now_us).is_empty());
+    }
+}
+
+#[test]
+fn a_move_to_a_node_that_has_no_room_any_more_is_refused() {
+    let world = sharing_time(TWO_NODES, TIME_SHARING_LEVEL);
+    let (mut world, [small, _], large) = scattered(world, gpus(1));
+    let late = world.submit(gpus(3));
+    world.place_on(late, &[("node-2", &[1, 2, 3])]);
+    let preemptions = vec![Preemption {
+        run: small,
+        attempt: 1,
+        claimant: large,
+        moves_to: Some(node_name("node-2")),
+    }];
+    let events = world.apply(Command::Preempt(commands::Preempt { preemptions }));
+    let reason = format!("node-2 has no room for {small}");
+    assert_eq!(events, [Event::PreemptionRefused { run: small, reason }]);
+}
