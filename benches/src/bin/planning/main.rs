@@ -122,7 +122,7 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
         "planning",
         decisions as f64 / planned.as_secs_f64(),
         "decisions/s",
-        "at or above 100000 at 10,000 nodes",
+        "above 150000 at 10,000 nodes",
         json!({
             "nodes": nodes,
             "tenants": TEAMS + DEPARTMENTS,
@@ -140,7 +140,7 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
         "plan_when_one_ends",
         median_ms(first),
         "ms",
-        "below 5 at 10,000 nodes with 100,000 waiting",
+        "below 1 at 10,000 nodes with 100,000 waiting",
         json!({
             "nodes": nodes,
             "waiting": cluster.state.queues().waiting(&PoolName::default_pool()),

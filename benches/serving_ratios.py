@@ -1,0 +1,38 @@
+"""Reads the lines of a serving bench, and prints ours beside the best peer's for each number of clients."""
+
+import json
+import statistics
+import sys
+from collections import defaultdict
+
+
+def main(model: str, ours: str) -> None:
+    """Each figure is the median of the turns."""
+    turns: dict[int, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
+    for line in map(json.loads, sys.stdin):
+        if "clients" in line:
+            turns[line["clients"]][line["server"]].append(line)
+        elif "error" in line:
+            print(line["error"], file=sys.stderr)
+    for clients, servers in turns.items():
+        rates, p99s = (
+            {server: statistics.median(turn[key] for turn in lines) for server, lines in servers.items()}
+            for key in ("requests_per_s", "p99_ms")
+        )
+        best = max(rates.keys() - {ours}, key=rates.__getitem__)
+        figure = {
+            "bench": "serving_peers",
+            "model": model,
+            "clients": clients,
+            "value": rates[ours],
+            "unit": "requests/s",
+        }
+        failed = {key: sum(turn[key] for turn in servers[ours]) for key in ("errors", "wrong")}
+        peer = {"peer": best, "peer_value": rates[best], "peer_p99_ms": p99s[best]}
+        print(
+            json.dumps({**figure, "p99_ms": p99s[ours], **failed, **peer, "ratio": round(rates[ours] / rates[best], 2)})
+        )
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
