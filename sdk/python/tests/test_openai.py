@@ -17,6 +17,7 @@ from test_kinds import KINDS, Url, serve  # noqa: F401
 from engineersofai_platform.server import language, openai
 from engineersofai_platform.server.answering import Answering
 from engineersofai_platform.server.model import Model
+from engineersofai_platform.server.texts import Text
 
 numpy = pytest.importorskip("numpy", reason="numpy is not installed")
 
@@ -59,9 +60,13 @@ class Says(language.Language):
         self.is_done = is_done
         self.begun.set()
         self.goes.wait()
+        if [ord("!")] in prompts:
+            raise ValueError("the model takes no '!'")
         streamer.put(numpy.array(prompts, dtype=object))
-        for token in self._says[:most_tokens]:
-            streamer.put(numpy.array([token] * len(prompts)))
+        # Each goes on behind what it has said already.
+        said = [max(n for n in range(len(self._says)) if not n or one[-n:] == self._says[:n]) for one in prompts]
+        for step in range(most_tokens):
+            streamer.put(numpy.array([self._says[min(n + step, len(self._says) - 1)] for n in said]))
             if all(is_done()):
                 break
         streamer.end()
@@ -162,23 +167,49 @@ def test_nothing_is_written_on_for_somebody_who_has_gone(url):
     says.goes.set()
 
 
-def test_texts_that_wait_are_written_at_once_and_each_ends_by_itself(url):
-    says, limits = url.serving.model.answering.language, [5, 18, 3]
+def asked_while_one_is_written(url, monkeypatch, bodies):
+    """The answers, and the limits of the requests in the order in which they were answered."""
+    says, calls, order = url.serving.model.answering.language, url.serving.calls, []
+    monkeypatch.setattr(language, "WRITING_PER_READING", 0)
+    hand_back = calls._hand_back
+    monkeypatch.setattr(calls, "_hand_back", lambda one: (order.append(one[0].part[0].most_tokens), hand_back(one)))
     says.goes.clear()
-    # The last gives a seed, and wants what it would have got alone.
-    bodies = [{"prompt": "o", "max_tokens": limit} for limit in [7, *limits]] + [{"prompt": "o", "seed": 1}]
     with ThreadPoolExecutor(len(bodies)) as callers:
         answers = [callers.submit(url.ask, bodies[0], "/v1/completions")]
         says.begun.wait()
         for place, body in enumerate(bodies[1:], 1):
             answers.append(callers.submit(url.ask, body, "/v1/completions"))
-            while len(url.serving.calls._waiting) < place:
+            while len(calls._waiting) < place:
                 time.sleep(0.001)
         says.goes.set()
-        told = [answer.result()[1]["choices"][0] for answer in answers]
-    assert [one["text"] for one in told] == ["schöne", "schö", "schöne neue Welt", "sch", "schöne neue Wel"]
-    assert [one["finish_reason"] for one in told] == ["length", "length", "stop", "length", "length"]
-    assert says.calls == [1, 3, 1]
+        return [answer.result()[1] for answer in answers], order
+
+
+def test_texts_join_one_that_is_under_way_and_each_is_answered_when_it_ends(url, monkeypatch):
+    # The last but one has other settings, and the last may not pass it.
+    bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
+    bodies += [{"prompt": "o", "max_tokens": 7, "temperature": 0}, {"prompt": "o", "max_tokens": 2}]
+    answers, order = asked_while_one_is_written(url, monkeypatch, bodies)
+    told = [answer["choices"][0] for answer in answers]
+    assert [one["text"] for one in told] == ["schöne neue Welt", "schö", "sch", "schöne", "sc"]
+    assert [one["finish_reason"] for one in told] == ["stop", "length", "length", "length", "length"]
+    assert order == [3, 5, 18, 7, 2]
+    assert url.serving.model.answering.language.calls == [1, 3, 1, 1]
+
+
+def test_a_text_that_the_model_does_not_take_fails_alone(url, monkeypatch):
+    bodies = [{"prompt": "o", "max_tokens": 18}, {"prompt": "!", "max_tokens": 5}]
+    (begun, refused), _ = asked_while_one_is_written(url, monkeypatch, bodies)
+    assert begun["choices"][0]["text"] == "schöne neue Welt"
+    assert "takes no '!'" in json.dumps(refused)
+
+
+def test_nothing_joins_a_call_whose_settings_count_from_its_beginning(url, monkeypatch):
+    says = url.serving.model.answering.language
+    says._config.min_new_tokens = 2
+    bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
+    _, order = asked_while_one_is_written(url, monkeypatch, bodies)
+    assert (order, says.calls) == ([18, 3, 5], [1, 2])
 
 
 @pytest.mark.parametrize(
@@ -193,8 +224,7 @@ def test_texts_that_wait_are_written_at_once_and_each_ends_by_itself(url):
 )
 def test_texts_written_at_once_need_no_more_memory_than_one(lengths, limits, fits):
     first, *others = (
-        language.Text([1] * length, limit, [], lambda text: None, threading.Event())
-        for length, limit in zip(lengths, limits)
+        Text([1] * length, limit, [], lambda text: None, threading.Event()) for length, limit in zip(lengths, limits)
     )
     says = Says("a")
     assert says.can_join([first], others) == fits
@@ -232,3 +262,27 @@ def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
     # The pipeline forgets the space between the two, from its fifth release on.
     written = prompt + told["choices"][0]["text"]
     assert written.replace(" ", "") == wanted[0][0]["generated_text"].replace(" ", "")
+
+
+def test_a_network_writes_the_same_when_another_text_joins(serve, monkeypatch):  # noqa: F811
+    for need in KINDS["transformers_generator"][0]:
+        pytest.importorskip(need, reason=f"{need} is not installed")
+    pipeline, (prompt, *_), _ = KINDS["transformers_generator"][1]()
+    network = serve(pipeline).serving.model.answering.language
+    monkeypatch.setattr(language, "WRITING_PER_READING", 0)
+
+    def texts():
+        prompts = (network.tokens_of(prompt), network.tokens_of(prompt)[:1])
+        return [Text(one, 4, [], lambda piece: None, threading.Event()) for one in prompts]
+
+    alone, (first, late) = texts(), texts()
+    for text in alone:
+        network.write([text], language.GREEDY, lambda going: [], lambda: None)
+    steps = []
+
+    def more(going):
+        return [late] if going == [first] and len(first.tokens) == 2 else []
+
+    network.write([first], language.GREEDY, more, lambda: steps.append((len(first.tokens), len(late.tokens))))
+    assert (3, 1) in steps
+    assert [first.written.text, late.written.text] == [text.written.text for text in alone]

@@ -3,6 +3,8 @@
 A model takes hardly longer for twenty rows than for one. So requests do not wait for each other, but together: the
 model's next call has the rows of all of them, and nothing is ever held back to wait for more. That is only done where
 each row's answer does not depend on the others'.
+
+Texts take many steps each. A text that is complete is answered at once, and one that waits joins between two steps.
 """
 
 from __future__ import annotations
@@ -21,8 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from typing import Any, Optional
 
-    from .language import Text, Written
     from .model import Model
+    from .texts import Text, Written
 
 
 # Most requests are answered sooner, and watching a connection costs more than a row does.
@@ -111,7 +113,7 @@ class Calls:
         """What a language model writes after some prompts."""
         # Whoever gives a seed wants the same text again, and what it is written with changes it.
         key = object() if "seed" in options else tuple(sorted(options.items()))
-        asked = _Asked(texts, len(texts), (), lambda written: written[PREDICTIONS], key)
+        asked = _Asked(texts, len(texts), (), lambda _: [text.written for text in texts], key)
         asked.writing = options
         return await self._wait_for(asked)  # type: ignore[no-any-return]
 
@@ -136,11 +138,11 @@ class Calls:
                 while not self._waiting:
                     self._changed.wait()
                 taken = self._take()
-            self._answer_who_stayed(taken)
-            self.ended = time.monotonic()
-            with contextlib.suppress(RuntimeError):
-                # The loop is closed when the server has ended.
-                taken[0].loop.call_soon_threadsafe(_tell, taken)
+            if taken[0].writing is None:
+                self._answer_who_stayed(taken)
+                self._hand_back(taken)
+            else:
+                self._write(taken, is_open=True)
             # Else they stay in memory until somebody asks again.
             del taken
 
@@ -164,12 +166,43 @@ class Calls:
         self._waiting.extendleft(reversed(left))
         return taken
 
-    def _ask(self, parts: list[Any], first: _Asked) -> dict[str, Any]:
-        if first.writing is None:
-            return self._model.answer(parts, first.outputs)
-        language = self._model.answering.language
-        assert language is not None
-        return {PREDICTIONS: language.write([text for part in parts for text in part], first.writing)}
+    def _hand_back(self, answered: list[_Asked]) -> None:
+        self.ended = time.monotonic()
+        with contextlib.suppress(RuntimeError):
+            # The loop is closed when the server has ended.
+            answered[0].loop.call_soon_threadsafe(_tell, answered)
+
+    def _write(self, taken: list[_Asked], is_open: bool) -> None:
+        """Answers each as soon as its texts are complete. If `is_open`, also requests that come meanwhile."""
+        language, key, options = self._model.answering.language, taken[0].key, taken[0].writing
+        assert language is not None and options is not None
+
+        def more(texts: list[Text]) -> list[Text]:
+            with self._changed:
+                # Only the first that waits may join: else a request of another kind would wait for ever.
+                first = self._waiting[0] if is_open and self._waiting else None
+                if first is None or first.key != key or not language.can_join(texts, first.part):
+                    return []
+                taken.append(self._waiting.popleft())
+                return list(first.part)
+
+        def answer_complete() -> None:
+            for one in [one for one in taken if all(text.written for text in one.part)]:
+                taken.remove(one)
+                one.result = one.finish({})
+                self._hand_back([one])
+
+        try:
+            language.write([text for one in taken for text in one.part], options, more, answer_complete)
+        except Exception as error:  # the model's own code may raise anything
+            answer_complete()
+            if len(taken) > 1:
+                # The others go on from where they are, without the text that the model does not take.
+                for half in (taken[: len(taken) // 2], taken[len(taken) // 2 :]):
+                    self._write(half, is_open=False)
+            elif taken:
+                taken[0].error = error
+                self._hand_back(taken)
 
     def _answer_who_stayed(self, taken: list[_Asked]) -> None:
         stayed = []
@@ -183,12 +216,11 @@ class Calls:
 
     def _answer(self, taken: list[_Asked]) -> None:
         try:
-            answers = self._ask([one.part for one in taken], taken[0])
+            answers = self._model.answer([one.part for one in taken], taken[0].outputs)
             parts = _split(answers, [one.rows for one in taken])
         except Exception as error:  # the model's own code may raise anything
-            if len(taken) == 1 or any(text.is_begun for one in taken if one.writing is not None for text in one.part):
-                for one in taken:
-                    one.error = error
+            if len(taken) == 1:
+                taken[0].error = error
                 return
             # One of them has a row that the model does not take, and the others must not suffer from it.
             middle = len(taken) // 2

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import copy
-import threading
+import time
+from collections import deque
 
 from .inputs import Refused
+from .texts import Pen
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any, Optional
 
+    from .texts import Text
+
 # Tokens of an answer whose caller sets no limit.
 MOST_TOKENS = 1024
-# Tokens of the prompt that are decoded with those of the answer.
-TOKENS_BEFORE = 8
 # Texts that are written at once. Each step takes hardly longer for them than for one.
 MOST_TEXTS_TOGETHER = 32
 # By how much of their range a network's scores may differ between one text and several: bfloat16 has eight bits, and
@@ -25,37 +27,18 @@ ROUNDING = 0.02
 # Options by which the likeliest token is taken each time.
 GREEDY = {"do_sample": False, "temperature": None, "top_p": None, "top_k": None}
 
-
-class Written:
-    """What a model wrote."""
-
-    def __init__(self, text: str, tokens: int, reason: str) -> None:
-        self.text = text
-        self.tokens = tokens
-        # `stop` at an end of its own or at a stop word, `length` at the limit.
-        self.reason = reason
-
-
-class Text:
-    """One text to write: after which tokens, how many more at most, and until which words."""
-
-    def __init__(
-        self,
-        prompt: list[int],
-        most_tokens: int,
-        stops: list[str],
-        tell: Callable[[str], None],
-        ended: threading.Event,
-    ) -> None:
-        self.prompt = prompt
-        self.most_tokens = most_tokens
-        self.stops = stops
-        # Gets each piece once it is certain.
-        self.tell = tell
-        # Set when nobody wants the rest.
-        self.ended = ended
-        # A piece has gone out: it cannot be written once more.
-        self.is_begun = False
+# Texts join by a new call of the model, which reads all texts again: that works with every kind of cache and every
+# release of Transformers. A call goes on this many times as long as its reading took, so a fifth of the time is lost
+# at most.
+WRITING_PER_READING = 4
+# Settings of a model that count from the beginning of a call. With one of them a call is never cut short.
+COUNTED_BY_CALL = (
+    "min_new_tokens",
+    "begin_suppress_tokens",
+    "exponential_decay_length_penalty",
+    "forced_eos_token_id",
+    "max_time",
+)
 
 
 class Language:
@@ -97,9 +80,9 @@ class Language:
         if not self.writes_together:
             return False
         every = [*texts, *more]
-        if self._counts_all_tokens() and len({len(one.prompt) for one in every}) > 1:
+        if self._counts_all_tokens() and len({one.length() for one in every}) > 1:
             return False
-        longest = max(len(one.prompt) for one in every) + max(one.most_tokens for one in every)
+        longest = max(one.length() for one in every) + max(one.tokens_left() for one in every)
         return len(every) <= MOST_TEXTS_TOGETHER and len(every) * longest <= (self._context() or MOST_TOKENS)
 
     def most_at_once(self, rows: list[Any]) -> int:
@@ -137,35 +120,45 @@ class Language:
         told = self._generate(prompts, 1, {**GREEDY, "output_logits": True, "return_dict_in_generate": True})
         return told.logits[0].float()
 
-    def write(self, texts: list[Text], options: dict[str, Any]) -> list[Written]:
-        """Writes on after each prompt, with as many at once as may be."""
+    def write(
+        self,
+        texts: list[Text],
+        options: dict[str, Any],
+        more: Callable[[list[Text]], list[Text]],
+        stepped: Callable[[], None],
+    ) -> None:
+        """Completes these texts, with as many at once as may be.
+
+        Between two tokens `stepped` is called, and `more` may be asked for texts that can join those under way.
+        """
         options = dict(options)
         seed = options.pop("seed", None)
         if seed is not None:
             import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
             torch.manual_seed(seed)
-        written: list[Written] = []
-        while len(written) < len(texts):
-            part = [texts[len(written)]]
-            for text in texts[len(written) + 1 :]:
-                if not self.can_join(part, [text]):
-                    break
-                part.append(text)
-            written += self._write(part, options)
-        return written
+        # When texts join depends on the clock, and a seed promises the same text each time.
+        is_open = seed is None and not any(getattr(self._config, name, None) for name in COUNTED_BY_CALL)
+        waiting = deque(_incomplete(texts))
+        batch: list[Text] = []
 
-    def _write(self, texts: list[Text], options: dict[str, Any]) -> list[Written]:
-        ends = self._ends()
-        pens = [Pen(self._tokenizer, text, ends) for text in texts]
-        self._generate(
-            [text.prompt for text in texts],
-            max(text.most_tokens for text in texts),
-            options,
-            streamer=_Pens(pens),
-            is_done=lambda: [pen.is_done() for pen in pens],
-        )
-        return [pen.written() for pen in pens]
+        def another_joins() -> bool:
+            going = _incomplete(batch)
+            if not is_open or not going:
+                return False
+            if not waiting:
+                waiting.extend(more(going))
+            return bool(waiting) and self.can_join(going, [waiting[0]])
+
+        while waiting or batch:
+            while waiting and (not batch or self.can_join(batch, [waiting[0]])):
+                batch.append(waiting.popleft())
+                if is_open and not waiting:
+                    waiting.extend(more(batch))
+            call = _Call([Pen(self._tokenizer, text, self._ends()) for text in batch], stepped, another_joins)
+            prompts = [text.prompt + text.tokens for text in batch]
+            self._generate(prompts, max(text.tokens_left() for text in batch), options, call, call.is_done)
+            batch = _incomplete(batch)
 
     def _generate(
         self,
@@ -210,75 +203,43 @@ class Language:
         return set(found) if isinstance(found, list) else {found}
 
 
-class _Pens:
-    """Gives each text its own part of what is written."""
+def _incomplete(texts: list[Text]) -> list[Text]:
+    return [text for text in texts if text.written is None]
 
-    def __init__(self, pens: list[Pen]) -> None:
+
+class _Call:
+    """One call of the model: gives each text its own tokens, and cuts the call short when another text can join."""
+
+    def __init__(self, pens: list[Pen], stepped: Callable[[], None], another_joins: Callable[[], bool]) -> None:
         self._pens = pens
-        self._has_begun = False
+        self._stepped = stepped
+        self._another_joins = another_joins
+        self._began: Optional[float] = None
+        self._open_from: Optional[float] = None
+        self._is_cut = False
 
     def put(self, tokens: Any) -> None:
         """Called with the prompts first, then with one new token for each."""
-        if self._has_begun:
-            for pen, token in zip(self._pens, tokens.reshape(-1).tolist()):
-                pen.put(token)
-        self._has_begun = True
-
-    def end(self) -> None:
-        """Called after the last token."""
-        for pen in self._pens:
-            pen.end()
-
-
-class Pen:
-    """Makes text of tokens as they come. Holds back what may still become a stop word or another letter."""
-
-    def __init__(self, tokenizer: Any, text: Text, ends: set[Any]) -> None:
-        self._tokenizer = tokenizer
-        # Whether a text begins with a space is only seen behind another one.
-        self._before = text.prompt[-TOKENS_BEFORE:]
-        self._skipped = len(self._decoded([]))
-        self._asked = text
-        self._ends = ends
-        self._tokens: list[int] = []
-        self._told = 0
-        self._text = ""
-        self._has_ended = False
-
-    def _decoded(self, tokens: list[int]) -> str:
-        return str(self._tokenizer.decode(self._before + tokens, skip_special_tokens=True))
-
-    def is_done(self) -> bool:
-        """Whether nothing more is wanted. What others are written with goes on meanwhile."""
-        return self._has_ended or len(self._tokens) >= self._asked.most_tokens or self._asked.ended.is_set()
-
-    def put(self, token: int) -> None:
-        """The next token."""
-        if self.is_done():
+        now = time.monotonic()
+        if self._began is None:
+            self._began = now
             return
-        self._tokens.append(token)
-        self._text = self._decoded(self._tokens)[self._skipped :]
-        stops = self._asked.stops
-        found = [place for place in (self._text.find(stop) for stop in stops) if place >= 0]
-        if found:
-            self._text = self._text[: min(found)]
-        self._has_ended = bool(found) or token in self._ends
-        held = 0 if self._has_ended else max((len(stop) - 1 for stop in stops), default=0)
-        # Half of a letter is decoded as this.
-        if not self._text.endswith("\ufffd"):
-            self._tell_until(len(self._text) - held)
+        if self._is_cut:
+            return
+        if self._open_from is None:
+            self._open_from = now + WRITING_PER_READING * (now - self._began)
+        for pen, token in zip(self._pens, tokens.reshape(-1).tolist()):
+            pen.put(token)
+        self._stepped()
+        self._is_cut = now >= self._open_from and self._another_joins()
+
+    def is_done(self) -> list[bool]:
+        """For each text, whether this call writes no more of it."""
+        return [self._is_cut or pen.is_done() for pen in self._pens]
 
     def end(self) -> None:
         """Called after the last token."""
-        self._tell_until(len(self._text))
-
-    def _tell_until(self, place: int) -> None:
-        if place > self._told:
-            self._asked.is_begun = True
-            self._asked.tell(self._text[self._told : place])
-            self._told = place
-
-    def written(self) -> Written:
-        """All of it."""
-        is_over = self._has_ended or len(self._tokens) < self._asked.most_tokens
-        return Written(self._text, len(self._tokens), "stop" if is_over else "length")
+        if not self._is_cut:
+            for pen in self._pens:
+                pen.end()
+            self._stepped()

@@ -18,8 +18,9 @@ from starlette.responses import JSONResponse, Response, StreamingResponse
 
 from .bodies import parsed
 from .inputs import Refused
-from .language import GREEDY, Text
+from .language import GREEDY
 from .model import PREDICTIONS
+from .texts import Text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -27,8 +28,9 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
     from .application import Serving
-    from .language import Language, Written
+    from .language import Language
     from .model import Model
+    from .texts import Written
 
 # Options that change nothing here, and those that are given to the model under another name.
 _HARMLESS = {"model", "user", "metadata", "store", "stream_options", "service_tier", "parallel_tool_calls"}
