@@ -201,7 +201,8 @@ fn fit_together(
                 return false;
             }
             *layouts -= 1;
-            let mut with = books.clone();
+            // It starts when its victims have gone, so they are never there together.
+            let mut with = then.clone();
             for name in fitting.iter().cycle().skip(start).take(members) {
                 let devices = tightest(state, ask, name, &then);
                 with.add((*name).clone(), ask.holding(first.run, devices));

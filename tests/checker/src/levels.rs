@@ -8,17 +8,16 @@ use std::cmp::Ordering;
 /// GPU-microseconds at which the second of seven levels begins; each next begins at four times as much.
 const SECOND_LEVEL_GPU_US: u128 = 3_200 * 1_000_000;
 
-/// The feature level from which levels count between tenants too, and runs move.
+/// The feature level from which levels count between tenants too, runs move, and overdue runs take turns.
 const ACROSS_TENANTS: u32 = 14;
 
 /// How the level of a waiting run compares with that of a live one; `None`: their pool does not share time.
 pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
     let pool = state.pools().get(waiting.spec.pool.as_ref()?)?;
-    // Who has waited as long as the pool lets a run wait, in all, goes before every level. A run that waits is filed so
-    // by the next entry of the log.
+    // An overdue run goes before every level. A run that waits is filed so by the next entry of the log.
+    let bound_us = pool.age_bound_ms.saturating_mul(1000);
     let standing = |run: &Run, at_us: u64| {
-        let is_overdue = waited_us(run, at_us) >= pool.age_bound_ms.saturating_mul(1000);
-        (!is_overdue).then(|| level(run, at_us))
+        (!is_overdue(state, run, bound_us, at_us)).then(|| level(run, at_us))
     };
     (pool.order == PoolOrder::LeastAttained)
         .then(|| standing(waiting, state.time_us()).cmp(&standing(live, now_us)))
@@ -27,6 +26,30 @@ pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<
 /// The same for runs of any tenants.
 pub fn compare_across(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
     compare(state, waiting, live, now_us).filter(|_| state.rules() >= ACROSS_TENANTS)
+}
+
+/// Each age bound that a run waits earns it a turn of a twenty-fourth of that; from the twelfth on the turn has no end.
+fn is_overdue(state: &State, run: &Run, bound_us: u64, now_us: u64) -> bool {
+    let bounds = |at_us: u64| {
+        waited_us(run, at_us)
+            .checked_div(bound_us)
+            .unwrap_or(u64::MAX)
+    };
+    if state.rules() < ACROSS_TENANTS {
+        return bounds(now_us) >= 1;
+    }
+    let last_end_us = run
+        .attempts
+        .iter()
+        .filter_map(|attempt| attempt.ended_us)
+        .max();
+    let live = run
+        .attempts
+        .iter()
+        .find(|attempt| attempt.ended_us.is_none());
+    let has_earned = bounds(now_us) > bounds(last_end_us.unwrap_or(run.submitted_us));
+    let has_turn = live.is_none_or(|attempt| now_us < attempt.placed_us + bound_us / 24);
+    bounds(now_us) >= 12 || has_earned && has_turn
 }
 
 fn waited_us(run: &Run, now_us: u64) -> u64 {

@@ -180,6 +180,8 @@ const DECIDED_BY: &[&str] = &[
     "reclaims_as",
     "spare_for",
     "shares_time",
+    "time_sharing_bound",
+    "AgeBound",
     "may_move_for",
     "fits_without",
     "level_of",

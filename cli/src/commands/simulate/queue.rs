@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 const SECOND_US: f64 = 1e6;
-/// Chosen on the Philly trace (benches/README.md).
-const STANDARD_AGE_BOUND_MS: u64 = 12 * 86_400_000;
+/// Without turns, a shorter bound lets the longest runs keep the cluster.
+const PLAIN_AGE_BOUND_MS: u64 = 12 * 86_400_000;
 
 const EXAMPLES: &str = "\
 The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name;
@@ -53,7 +53,7 @@ pub struct Queue {
     /// How the pool orders runs, as in `platform pools set`
     #[arg(long, value_name = "ORDER", default_value = "least-attained", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
     pub order: String,
-    /// How long a run may wait there before it goes first whatever the order; policies other than `platform` have 12d
+    /// How long a run may wait there before it goes first whatever the order; the policy `least-attained` has 12d
     /// [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
@@ -64,9 +64,9 @@ pub struct Queue {
 pub enum Policy {
     /// The platform itself: what `platform up` would do with these runs
     Platform,
-    /// The same with an age bound of 12d, which suits a cluster whose runs wait for days
+    /// The same as `platform`
     Standard,
-    /// As `standard`, but levels count within each tenant alone and no run moves: to compare with
+    /// To compare with: levels count within each tenant alone, no run moves, and an overdue run keeps its GPUs
     LeastAttained,
 }
 
@@ -74,11 +74,11 @@ impl Queue {
     /// How the pool of the platform is set.
     fn pool(&self) -> PoolSettings {
         let order = PoolOrder::parse(&self.order);
-        let usual_ms = (self.policy != Policy::Platform).then_some(STANDARD_AGE_BOUND_MS);
+        let is_plain = self.policy == Policy::LeastAttained;
         PoolSettings {
             order: order.unwrap_or(PoolOrder::LeastAttained),
-            age_bound_ms: self.age_bound_ms.or(usual_ms),
-            shares_time_across_tenants: self.policy != Policy::LeastAttained,
+            age_bound_ms: self.age_bound_ms.or(is_plain.then_some(PLAIN_AGE_BOUND_MS)),
+            shares_time_across_tenants: !is_plain,
         }
     }
 }

@@ -76,7 +76,8 @@ pub const PIPELINES_LEVEL: u32 = 12;
 /// Notifications, sign-on, the time zone of the calendar, cost centres, and what reports of adoption count.
 pub const PEOPLE_LEVEL: u32 = 13;
 
-/// In a pool that shares time, levels decide between tenants that borrow, and small runs move to make room.
+/// In a pool that shares time, levels decide between tenants that borrow, small runs move to make room, and overdue runs
+/// take turns.
 pub const TIME_SHARING_LEVEL: u32 = 14;
 
 /// The longest that a join token may wait for its use.

@@ -3,7 +3,7 @@
 //! A geometric scale needs no estimate of durations and serves heavy tails well; few levels keep
 //! runs of a level from displacing each other in turn (Gu et al., Tiresias, NSDI 2019).
 
-use super::Run;
+use super::{AgeBound, Run, Waited};
 
 /// The level before all others: that of runs which have waited for their pool's age bound.
 pub const OVERDUE: u32 = 0;
@@ -33,20 +33,19 @@ pub fn level_of(attained: u128) -> u32 {
 pub struct Progression {
     /// From the first level on; `u64::MAX` for never.
     enters_us: [u64; LAST_LEVEL as usize],
-    /// How long it has waited, in all.
-    waited_us: u64,
+    waited: Waited,
 }
 
 impl Progression {
     /// `None` for a run that holds nothing.
     pub fn of(run: &Run) -> Option<Self> {
         let placed_us = run.held_since_us()?;
-        let waited_us = placed_us.saturating_sub(run.submitted_us.saturating_add(run.held_us()));
+        let waited = Waited::of(run, placed_us);
         let attained = run.attained_gpu_milli_us();
-        Some(Self::new(placed_us, attained, run.held_milli(), waited_us))
+        Some(Self::new(placed_us, attained, run.held_milli(), waited))
     }
 
-    fn new(placed_us: u64, attained: u128, held_milli: u64, waited_us: u64) -> Self {
+    fn new(placed_us: u64, attained: u128, held_milli: u64, waited: Waited) -> Self {
         let mut enters_us = [placed_us; LAST_LEVEL as usize];
         for (level, at_us) in (2..).zip(&mut enters_us[1..]) {
             let after_us = match (beginning(level).saturating_sub(attained), held_milli) {
@@ -57,10 +56,7 @@ impl Progression {
             };
             *at_us = placed_us.saturating_add(u64::try_from(after_us).unwrap_or(u64::MAX));
         }
-        Self {
-            enters_us,
-            waited_us,
-        }
+        Self { enters_us, waited }
     }
 
     /// When it got its devices.
@@ -68,19 +64,25 @@ impl Progression {
         self.enters_us[0]
     }
 
-    /// From when it is in this level or a later one; `None`: never. A run that has waited for the age bound stays
-    /// [`OVERDUE`].
-    pub fn reaches_us(&self, level: u32, age_bound_us: u64) -> Option<u64> {
+    /// From when it is in this level or a later one; `None`: never. A run that was [`OVERDUE`] stays so for its turn.
+    pub fn reaches_us(&self, level: u32, age_bound: AgeBound) -> Option<u64> {
         if level == OVERDUE {
             return Some(self.placed_us());
         }
-        let at_us = *self.enters_us.get(level as usize - 1)?;
-        (self.waited_us < age_bound_us && at_us != u64::MAX).then_some(at_us)
+        let enters_us = *self.enters_us.get(level as usize - 1)?;
+        Some(enters_us.max(self.turn_ends_us(age_bound))).filter(|at_us| *at_us != u64::MAX)
+    }
+
+    fn turn_ends_us(&self, age_bound: AgeBound) -> u64 {
+        match age_bound.turn_us(self.waited) {
+            0 => 0,
+            turn_us => self.placed_us().saturating_add(turn_us),
+        }
     }
 
     /// Its level at a moment.
-    pub fn level(&self, now_us: u64, age_bound_us: u64) -> u32 {
-        if self.waited_us >= age_bound_us {
+    pub fn level(&self, now_us: u64, age_bound: AgeBound) -> u32 {
+        if now_us < self.turn_ends_us(age_bound) {
             return OVERDUE;
         }
         let later = self.enters_us[1..].iter();
@@ -112,7 +114,8 @@ mod tests {
     #[test]
     fn larger_gangs_reach_the_next_level_sooner() {
         let reaches = |attained, held_milli, level| {
-            Progression::new(5, attained, held_milli, 0).reaches_us(level, u64::MAX)
+            Progression::new(5, attained, held_milli, Waited::default())
+                .reaches_us(level, AgeBound::once(1))
         };
         assert_eq!(reaches(0, 1_000, 2), Some(5 + 3_200 * SECOND_US));
         assert_eq!(reaches(0, 8_000, 2), Some(5 + 400 * SECOND_US));
@@ -123,10 +126,17 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_has_waited_for_the_age_bound_stays_before_every_level() {
-        let progression = Progression::new(0, 4 * SECOND_LEVEL, 1_000, 100);
-        assert_eq!(progression.level(0, 101), 3);
-        assert_eq!(progression.level(0, 100), OVERDUE);
-        assert_eq!(progression.reaches_us(1, 100), None);
+    fn a_run_that_was_overdue_stays_before_every_level_for_its_turn() {
+        let waited = Waited {
+            earlier_us: 0,
+            total_us: 24 * SECOND_US,
+        };
+        let progression = Progression::new(0, 4 * SECOND_LEVEL, 1_000, waited);
+        assert_eq!(progression.level(0, AgeBound::in_turns(25_000)), 3);
+        let in_turns = AgeBound::in_turns(24_000);
+        assert_eq!(progression.level(SECOND_US - 1, in_turns), OVERDUE);
+        assert_eq!(progression.level(SECOND_US, in_turns), 3);
+        assert_eq!(progression.reaches_us(1, in_turns), Some(SECOND_US));
+        assert_eq!(progression.reaches_us(1, AgeBound::once(24_000)), None);
     }
 }

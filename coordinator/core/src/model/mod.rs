@@ -4,6 +4,7 @@
 
 mod accounts;
 mod actors;
+mod age_bound;
 mod agents;
 mod amounts;
 mod arrays;
@@ -44,6 +45,7 @@ mod zones;
 
 pub use accounts::*;
 pub use actors::*;
+pub use age_bound::*;
 pub use agents::*;
 pub use amounts::*;
 pub use arrays::*;

@@ -107,9 +107,7 @@ pub fn explain(state: &State, run: &Run) -> Waiting {
     let giving_way: Vec<String> = state
         .stopping_runs()
         .filter(|other| {
-            let reason = other
-                .last_attempt()
-                .and_then(|attempt| attempt.stopping.as_ref());
+            let reason = other.stop_reason();
             let claimant = reason.and_then(|reason| state.waiting_claimant(reason));
             claimant.is_some_and(|claimant| claimant.id == run.id)
         })

@@ -10,7 +10,7 @@
 //! idle. Drivers tell of a device and not of a run, so one that is shared is idle when all its holders
 //! leave it so.
 
-use crate::model::{DeviceId, IdlePolicy, MemberPhase, Run, RunId};
+use crate::model::{DeviceId, IdlePolicy, Run, RunId};
 use crate::state::{DeviceUse, IdleStretch, State};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -226,12 +226,7 @@ impl Stretch {
 
 /// What the devices of a run's live members show, when all of them were read after `last_us`.
 fn seen(run: &Run, readings: &BTreeMap<DeviceId, Reading>, last_us: Option<u64>) -> Seen {
-    let grants = run
-        .last_attempt()
-        .into_iter()
-        .flat_map(|attempt| &attempt.members)
-        .filter(|member| member.phase != MemberPhase::Ended)
-        .flat_map(|member| &member.devices);
+    let grants = run.live_members().flat_map(|member| &member.devices);
     let mut compute = Vec::new();
     for grant in grants {
         let Some(reading) = readings

@@ -36,6 +36,7 @@ pub mod place;
 mod planner;
 mod reach;
 mod reserve;
+mod seats;
 mod trial;
 mod turns;
 

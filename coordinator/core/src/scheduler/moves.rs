@@ -12,6 +12,7 @@ use crate::model::{
 use crate::policy::quotas::{self, Standing};
 use crate::policy::{fits_empty, gpu_memory_sums};
 use crate::state::{MemberPlacement, Preemption, State};
+use std::cell::Cell;
 use std::cmp::Reverse;
 
 /// Thousandths of devices that move for one run at most: more would lose more work than the start gains.
@@ -22,12 +23,11 @@ const MOST_NODES: usize = 64;
 /// Whether a plan may move runs in this pool. While runs are moving no others do: both would count on the same devices. Nor
 /// while a run leaves for nobody: its devices may be all that is needed.
 pub fn are_possible(state: &State, pool: &PoolName) -> bool {
-    let is_unsettled = |reason: &StopReason| {
-        matches!(reason, StopReason::Moved { .. }) || state.waiting_claimant(reason).is_none()
+    let unsettles = |run: &Run| {
+        let is_moving = matches!(run.stop_reason(), Some(StopReason::Moved { .. }));
+        run.last_pool() == Some(pool) && (is_moving || state.leaves_for_nobody(run))
     };
-    let unsettles =
-        |run: &Run| run.last_pool() == Some(pool) && run.stop_reason().is_some_and(is_unsettled);
-    state.shares_time_across_tenants(pool).is_some()
+    state.shares_time_across_tenants(pool)
         && !state.tenants().is_metered_by_model(pool)
         && !state.stopping_runs().any(unsettles)
 }
@@ -39,6 +39,8 @@ pub struct Gathering<'a> {
     pub run: &'a Run,
     pub demand: &'a MemberDemand,
     pub now_us: u64,
+    /// When a run that was looked at may move that may not yet.
+    pub again_at_us: Cell<Option<u64>>,
 }
 
 impl<'a> Gathering<'a> {
@@ -75,9 +77,15 @@ impl<'a> Gathering<'a> {
     }
 
     fn may_move(&self, run: &Run) -> bool {
-        self.state.may_move_for(self.run, run)
-            && self.state.exempt_until_us(run) <= self.now_us
-            && !self.is_capped(run)
+        if !self.state.may_move_for(self.run, run) || self.is_capped(run) {
+            return false;
+        }
+        let from_us = self.state.exempt_until_us(run);
+        if from_us > self.now_us {
+            let sooner_us = self.again_at_us.get().unwrap_or(u64::MAX);
+            self.again_at_us.set(Some(sooner_us.min(from_us)));
+        }
+        from_us <= self.now_us
     }
 
     /// Whether a cap on the GPU memory of a model may keep a run from starting where it has room.

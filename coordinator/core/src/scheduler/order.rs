@@ -40,7 +40,7 @@ pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
     };
     Some(format!(
         "{standing}; it goes first once it has waited for {}",
-        span(pool.age_bound_ms)
+        span(state.overdue_after_ms(run, pool))
     ))
 }
 

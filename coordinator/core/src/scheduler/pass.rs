@@ -12,6 +12,7 @@ use super::models::Models;
 use super::moves::{self, Gathering};
 use super::place::{Gang, Inventory};
 use super::reserve::{self, Keeper, MOST_RESERVATIONS, Reservation, Tenures};
+use super::seats::{Awaited, Claimant, Seats};
 use super::turns::Turns;
 use super::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
 use crate::model::{Member, MemberDemand, Meter, NodeName, PoolName, Run, RunId, TenantName};
@@ -57,14 +58,6 @@ pub struct Pass<'a> {
     /// Whether those are being placed who name other pools before this one. They take what is left, and
     /// nothing is kept for them or taken back: that they have in their first pool.
     is_placing_fallbacks: bool,
-}
-
-/// What a run will have once others have left.
-pub struct Awaited {
-    /// As what it is tried.
-    pub demand: MemberDemand,
-    /// Where; nowhere if what was stopped for it is of no use any more.
-    pub members: Vec<MemberPlacement>,
 }
 
 /// One tenant's lines of equal runs, the first of each in order.
@@ -157,6 +150,7 @@ impl<'a> Pass<'a> {
                 run,
                 demand: &self.state.policy().demand(&run.spec),
                 now_us: self.now_us,
+                again_at_us: None.into(),
             };
             let own = self.kept.iter().position(|kept| kept.run == id);
             own.inspect(|own| self.close(*own, false));
@@ -164,6 +158,9 @@ impl<'a> Pass<'a> {
             own.inspect(|own| self.close(*own, true));
             if let Some(moves) = moves {
                 return plan.preemptions.extend(moves);
+            }
+            if let Some(at_us) = gathering.again_at_us.get() {
+                plan.look_again_at(at_us);
             }
         }
     }
@@ -195,62 +192,43 @@ impl<'a> Pass<'a> {
                 Verdict::Placed => leaving.extend(victims),
                 // Room is not what it lacks.
                 Verdict::Capped if victims.is_empty() => {}
-                _ => waiting.push((run, victims)),
+                _ => waiting.push(Claimant { run, victims }),
             }
         }
         self.is_placing_claimants = false;
         // A demand that finds no room now is looked at again beside what is kept.
         self.refused = Default::default();
-        for (run, victims) in waiting {
-            // One whose victims have gone awaits whoever else is leaving, if that is what it lacks: else
-            // it would stand in the way of its own tenant for as long as it waits.
-            let later = self.hold_for(run, &victims, &leaving);
-            if later.is_none() && victims.is_empty() {
-                continue;
-            }
-            let awaited = later.unwrap_or_else(|| Awaited {
-                demand: self.state.policy().demand(&run.spec),
-                members: Vec::new(),
-            });
-            self.planned.await_milli(&run.tenant, run.spec.gpu_milli());
-            self.models.await_run(run, &awaited.demand);
-            self.awaiting.insert(run.id, awaited);
-        }
+        self.seat(waiting, leaving);
         for member in self.awaiting.values().flat_map(|later| &later.members) {
             self.room.remove_node(&member.node);
         }
     }
 
-    /// Keeps for a run what it will have once these have left: its victims, and if they are not enough
-    /// those who leave for nobody. Nothing is kept where the lines would not let it start even then.
-    fn hold_for(&mut self, run: &Run, victims: &[&Run], leaving: &[&Run]) -> Option<Awaited> {
-        let mut ways = self.models.ways(self.state.policy().demand(&run.spec));
-        ways.retain(|way| self.will_stand(run, way));
-        if ways.is_empty() {
-            return None;
+    /// Keeps for each what it will have once others have left. Nothing is kept where the lines would not let it start even
+    /// then.
+    fn seat(&mut self, waiting: Vec<Claimant<'a>>, leaving: Vec<&'a Run>) {
+        let mut seats = Seats::new(leaving);
+        for claimant in waiting {
+            let (run, has_victims) = (claimant.run, !claimant.victims.is_empty());
+            let demand = self.state.policy().demand(&run.spec);
+            let mut ways = self.models.ways(demand.clone());
+            ways.retain(|way| self.will_stand(run, way));
+            let seated_as = if ways.is_empty() {
+                None
+            } else {
+                seats.seat(self.room, claimant, &ways)
+            };
+            // One whose victims have gone awaits whoever else is leaving, if that is what it lacks: else
+            // it would stand in the way of its own tenant for as long as it waits.
+            let Some(demand) = seated_as.or(has_victims.then_some(demand)) else {
+                continue;
+            };
+            self.planned.await_milli(&run.tenant, run.spec.gpu_milli());
+            self.models.await_run(run, &demand);
+            let members = Vec::new();
+            self.awaiting.insert(run.id, Awaited { demand, members });
         }
-        let mut later = None;
-        for gone in [victims.to_vec(), [victims, leaving].concat()] {
-            let members = || gone.iter().flat_map(|run| run.live_members());
-            for member in members() {
-                self.room.release(member);
-            }
-            later = ways.iter().find_map(|way| {
-                let members = self.room.choose(way, gang(run, &[]))?;
-                let demand = way.clone();
-                Some(Awaited { demand, members })
-            });
-            // They have not left yet.
-            for member in members() {
-                self.room.hold_again(member);
-            }
-            if later.is_some() {
-                break;
-            }
-        }
-        let later = later?;
-        self.room.take_back(&later.demand, &later.members);
-        Some(later)
+        self.awaiting.extend(seats.into_awaited());
     }
 
     /// Whether the lines will let a run start like this once all who are told to stop have gone.

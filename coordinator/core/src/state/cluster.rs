@@ -191,6 +191,10 @@ impl State {
             return Vec::new();
         }
         self.rules = level;
+        // When a run is overdue depends on the rules.
+        for pool in self.pools.keys().cloned().collect::<Vec<_>>() {
+            self.order_anew(&pool);
+        }
         vec![Event::ClusterChanged]
     }
 

@@ -6,19 +6,19 @@
 
 use super::{Filed, State};
 use crate::model::{
-    OVERDUE, Pool, PoolName, PoolOrder, Progression, QueuePlace, Run, RunId, TIME_SHARING_LEVEL,
-    TenantName, UserName, WorkloadSpec, level_of,
+    AgeBound, OVERDUE, Pool, PoolName, PoolOrder, Progression, QueuePlace, Run, RunId,
+    TIME_SHARING_LEVEL, TenantName, UserName, Waited, WorkloadSpec, level_of,
 };
 use std::cmp::Ordering;
 
 impl State {
     /// Files a run that waits where it stands now in each of its pools.
     pub(super) fn file_anew(&mut self, id: RunId) {
-        let (pools, time_us) = (&self.pools, self.time_us);
+        let (pools, rules, time_us) = (&self.pools, self.rules, self.time_us);
         if let Some(run) = self.runs.get(&id) {
             self.derived
                 .queues
-                .insert(run, |pool| file(run, pools.get(pool), time_us));
+                .insert(run, |pool| file(run, pools.get(pool), rules, time_us));
         }
     }
 
@@ -38,15 +38,19 @@ impl State {
 
     /// The age bound of a pool that takes those first that have had the least; `None` for another order. Time is shared in
     /// such a pool: a run gives way to one of an earlier level, and goes on when its turn comes again.
-    pub fn shares_time(&self, pool: &PoolName) -> Option<u64> {
+    pub fn time_sharing_bound(&self, pool: &PoolName) -> Option<AgeBound> {
         let pool = self.pools.get(pool)?;
-        (pool.order == PoolOrder::LeastAttained).then(|| pool.age_bound_ms.saturating_mul(1000))
+        (pool.order == PoolOrder::LeastAttained).then(|| age_bound(pool, self.rules))
     }
 
-    /// The same, once levels also decide between tenants that borrow, and runs move.
-    pub fn shares_time_across_tenants(&self, pool: &PoolName) -> Option<u64> {
-        self.shares_time(pool)
-            .filter(|_| self.rules >= TIME_SHARING_LEVEL)
+    /// Whether levels also decide between tenants that borrow in a pool, and runs move there.
+    pub fn shares_time_across_tenants(&self, pool: &PoolName) -> bool {
+        self.rules >= TIME_SHARING_LEVEL && self.time_sharing_bound(pool).is_some()
+    }
+
+    /// The total wait at which a waiting run goes first in a pool, in milliseconds.
+    pub fn overdue_after_ms(&self, run: &Run, pool: &Pool) -> u64 {
+        age_bound(pool, self.rules).due_after_us(Waited::of(run, self.time_us)) / 1000
     }
 
     /// How the level of a waiting run compares with that of a live one, where their pool shares time.
@@ -56,9 +60,9 @@ impl State {
         live: &Run,
         now_us: u64,
     ) -> Option<Ordering> {
-        let age_bound_us = self.shares_time(waiting.spec.pool.as_ref()?)?;
+        let age_bound = self.time_sharing_bound(waiting.spec.pool.as_ref()?)?;
         let level = self.derived.queues.place(waiting.id)?.level();
-        Some(level.cmp(&Progression::of(live)?.level(now_us, age_bound_us)))
+        Some(level.cmp(&Progression::of(live)?.level(now_us, age_bound)))
     }
 
     /// Runs of its tenant that would wait ahead of a resolved spec, were it submitted now.
@@ -86,19 +90,27 @@ impl State {
     }
 }
 
-/// When a run has waited in all for as long as its pool lets one wait, if it has no devices until then.
-fn due_us(run: &Run, pool: &Pool) -> u64 {
-    run.submitted_us
-        .saturating_add(run.held_us())
-        .saturating_add(pool.age_bound_ms.saturating_mul(1000))
+fn age_bound(pool: &Pool, rules: u32) -> AgeBound {
+    if pool.order == PoolOrder::LeastAttained && rules >= TIME_SHARING_LEVEL {
+        AgeBound::in_turns(pool.age_bound_ms)
+    } else {
+        AgeBound::once(pool.age_bound_ms)
+    }
 }
 
-fn file(run: &Run, pool: Option<&Pool>, now_us: u64) -> Filed {
+/// When a waiting run is overdue, if it has no devices until then.
+fn due_us(run: &Run, age_bound: AgeBound, now_us: u64) -> u64 {
+    run.submitted_us
+        .saturating_add(run.held_us())
+        .saturating_add(age_bound.due_after_us(Waited::of(run, now_us)))
+}
+
+fn file(run: &Run, pool: Option<&Pool>, rules: u32, now_us: u64) -> Filed {
     let order = pool.map_or(PoolOrder::Fifo, |pool| pool.order);
     // In the order of submission nobody is ever passed by.
     let due_us = pool
         .filter(|_| order != PoolOrder::Fifo)
-        .map(|pool| due_us(run, pool));
+        .map(|pool| due_us(run, age_bound(pool, rules), now_us));
     let is_overdue = due_us.is_some_and(|due_us| due_us <= now_us);
     let attained = match order {
         PoolOrder::LeastAttained => run.attained_gpu_milli_us(),

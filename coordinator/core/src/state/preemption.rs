@@ -86,7 +86,7 @@ impl State {
     /// smaller than a member of the other. So no two runs move each other in turn.
     pub fn may_move_for(&self, claimant: &Run, mover: &Run) -> bool {
         let (asks, holds) = (&claimant.spec, &mover.spec);
-        let shares_time = |pool| self.shares_time_across_tenants(pool).is_some();
+        let shares_time = |pool| self.shares_time_across_tenants(pool);
         holds.nodes == 1
             && holds.gpu_milli().saturating_mul(asks.nodes.into()) < asks.gpu_milli()
             && mover.is_stoppable()
@@ -104,6 +104,13 @@ impl State {
         self.runs
             .get(&reason.claimant()?)
             .filter(|claimant| claimant.phase == RunPhase::Queued && claimant.has_claim)
+    }
+
+    /// Whether a run is on its way out for nobody that waits: cancelled, evicted, or stopped for one that has been cancelled
+    /// since.
+    pub fn leaves_for_nobody(&self, run: &Run) -> bool {
+        run.stop_reason()
+            .is_some_and(|reason| self.waiting_claimant(reason).is_none())
     }
 
     /// Whether anybody is stopping for this run.
@@ -169,7 +176,8 @@ impl State {
         let spare = self.spare_for(claimant, demand, borrower, &given_milli, &claimed_milli);
         let levels = self
             .shares_time_across_tenants(victim.last_pool()?)
-            .and_then(|_| self.compare_levels(claimant, victim, now_us));
+            .then(|| self.compare_levels(claimant, victim, now_us))
+            .flatten();
         let (most_milli, reason) = match levels.unwrap_or(Ordering::Equal) {
             Ordering::Less => (spare.borrowed_milli, StopReason::TimeSlice { claimant: id }),
             Ordering::Equal => (

@@ -52,7 +52,7 @@ pub struct PoolSettings {
     pub order: PoolOrder,
     /// After how long in all a run goes first whatever the order; absent: as pools have it.
     pub age_bound_ms: Option<u64>,
-    /// Whether levels decide between tenants too, and runs move, as they do on a platform of today.
+    /// Whether levels decide between tenants too, runs move, and overdue runs take turns, as they do on a platform of today.
     pub shares_time_across_tenants: bool,
 }
 

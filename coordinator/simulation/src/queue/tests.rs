@@ -9,7 +9,7 @@ const CLUSTER: &str = include_str!("tests/philly/cluster.json");
 const HEADER: &str = "job_id,submit,tenant,gpus,duration\n";
 const LEAST_ATTAINED: PoolSettings = PoolSettings {
     order: PoolOrder::LeastAttained,
-    age_bound_ms: Some(12 * 86_400_000),
+    age_bound_ms: None,
     shares_time_across_tenants: true,
 };
 

@@ -11,7 +11,7 @@ mod victims;
 
 pub use occupancy::Occupancy;
 
-use super::pass::Awaited;
+use super::seats::Awaited;
 use super::{Plan, Reservation};
 use crate::model::{
     MemberDemand, MemberKey, Meter, Node, NodeName, PoolName, Run, RunId, TenantName,

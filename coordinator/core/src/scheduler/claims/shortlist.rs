@@ -4,7 +4,7 @@
 //! checked afterwards, on the cheapest nodes first.
 
 use super::occupancy::{Occupancy, Occupant, Row};
-use crate::model::{LAST_LEVEL, NodeName, Progression};
+use crate::model::{AgeBound, LAST_LEVEL, NodeName, Progression};
 use crate::policy::quotas::Spare;
 use crate::state::State;
 
@@ -20,19 +20,19 @@ pub struct Loss {
 #[derive(Debug, Clone, Copy)]
 pub struct Ranking {
     /// Present where the pool takes those first that have had the least.
-    pub age_bound_us: Option<u64>,
+    pub age_bound: Option<AgeBound>,
     pub now_us: u64,
 }
 
 impl Ranking {
     /// Where time is shared the latest level gives way first. Elsewhere all runs rank alike.
     pub fn rank(self, run: &Progression) -> u32 {
-        self.age_bound_us
-            .map_or(0, |bound_us| LAST_LEVEL - run.level(self.now_us, bound_us))
+        self.age_bound
+            .map_or(0, |bound| LAST_LEVEL - run.level(self.now_us, bound))
     }
 
     fn reaches_us(self, run: &Progression, level: u32) -> Option<u64> {
-        run.reaches_us(level, self.age_bound_us?)
+        run.reaches_us(level, self.age_bound?)
     }
 }
 

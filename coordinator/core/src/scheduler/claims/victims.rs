@@ -59,7 +59,7 @@ impl<'a> Claim<'a> {
             demand,
             holders,
             ranking: Ranking {
-                age_bound_us: state.shares_time(pool),
+                age_bound: state.time_sharing_bound(pool),
                 now_us,
             },
             terms: BTreeMap::new(),
@@ -130,13 +130,13 @@ impl<'a> Claim<'a> {
     /// Tenants of which it may take runs: for most that wait, a look finds nobody.
     fn terms(&self) -> BTreeMap<&'a TenantName, Terms> {
         let (state, own) = (self.state, &self.run.tenant);
-        let shares_time = self.holders.shared.is_some() && self.ranking.age_bound_us.is_some();
+        let shares_time = self.holders.shared.is_some() && self.ranking.age_bound.is_some();
         let place = shares_time.then(|| state.queues().place(self.run.id));
         let level = place.flatten().map(|place| place.level());
         // No run is past the last level.
         let passable = level.filter(|level| *level < LAST_LEVEL);
         let mut terms = BTreeMap::from_iter(self.own_terms(passable).map(|terms| (own, terms)));
-        let level = level.filter(|_| state.shares_time_across_tenants(self.pool).is_some());
+        let level = level.filter(|_| state.shares_time_across_tenants(self.pool));
         let (may_be_owed, may_share) = (self.may_be_owed(), self.seeks_a_part || level.is_some());
         if !may_be_owed && !may_share {
             return terms;
@@ -237,11 +237,20 @@ impl<'a> Claim<'a> {
             }
         }
         candidates.sort_unstable_by_key(|(victim, _)| *victim);
-        let candidates = candidates.into_iter().map(|(_, run)| run);
-        if !clear(&seen, demand, &mut gone, candidates) {
+        if !clear(
+            &seen,
+            demand,
+            &mut gone,
+            candidates.iter().map(|(_, run)| *run),
+        ) {
             return None;
         }
-        let taken: Vec<Victim> = gone[already..].iter().map(|run| self.victim(run)).collect();
+        let listed = |run: &&Run| candidates.iter().find(|(_, other)| other.id == run.id);
+        let taken: Vec<Victim> = gone[already..]
+            .iter()
+            .filter_map(listed)
+            .map(|(victim, _)| *victim)
+            .collect();
         let loss = Loss {
             rank: taken.iter().map(|(loss, _)| loss.rank).max().unwrap_or(0),
             work: taken.iter().map(|(loss, _)| loss.work).sum(),
@@ -260,11 +269,9 @@ impl<'a> Claim<'a> {
         node.members.iter().filter_map(|key| runs.get(&key.run))
     }
 
-    /// Whether a run is among these victims, or on its way out for nobody that waits: cancelled, evicted, or stopped for
-    /// one that has been cancelled since.
+    /// Whether a run is among these victims, or leaves anyway.
     fn is_gone(&self, run: &Run, victims: &[Victim]) -> bool {
-        let is_for_nobody = |reason| self.state.waiting_claimant(reason).is_none();
-        victims.iter().any(|(_, id)| *id == run.id) || run.stop_reason().is_some_and(is_for_nobody)
+        victims.iter().any(|(_, id)| *id == run.id) || self.state.leaves_for_nobody(run)
     }
 
     fn victim(&self, run: &Run) -> Victim {

@@ -1,6 +1,6 @@
 //! Who holds what a waiting run needs, and until when at the latest.
 
-use crate::model::{MemberPhase, Meter, Run, RunId, TenantName, tenant_and_above};
+use crate::model::{Meter, Run, RunId, TenantName, tenant_and_above};
 use crate::policy::quotas::{self, Standing};
 use crate::state::State;
 
@@ -77,10 +77,7 @@ pub fn of(state: &State, run: &Run) -> (Vec<Holder>, usize) {
         })
         .filter_map(|holder| {
             let held_milli: u64 = holder
-                .last_attempt()?
-                .members
-                .iter()
-                .filter(|member| member.phase != MemberPhase::Ended)
+                .live_members()
                 .flat_map(|member| &member.devices)
                 .filter(|grant| match needs {
                     Needs::UseOf(_, model) => model.is_none_or(|model| grant.model == model),

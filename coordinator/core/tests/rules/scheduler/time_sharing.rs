@@ -74,6 +74,89 @@ fn the_latest_level_gives_way_first_although_it_has_more_to_lose() {
     assert_eq!(world.plan_and_preempt(), [oldest]);
 }
 
+/// One GPU, on which a run that is past the first level has just been given a turn for a day of waiting, and a new run.
+fn given_a_turn(level: u32) -> (World, RunId) {
+    let mut world = sharing_time(&[("node-1", "1xA100-80G")], level);
+    let long = world.submit(gpus(1));
+    world.plan_and_place();
+    world.now_us += HOUR_US;
+    let other = world.submit(WorkloadSpec {
+        preemptible: false,
+        ..gpus(1)
+    });
+    assert_eq!(world.plan_and_preempt(), [long]);
+    world.end(long, 0, EndKind::Stopped);
+    assert_eq!(world.plan_and_place(), [other]);
+    world.now_us += 23 * HOUR_US;
+    world.submit(gpus(1));
+    world.now_us += HOUR_US;
+    world.end(other, 0, EndKind::Exited { code: 0 });
+    assert_eq!(
+        world.plan_and_place(),
+        [long],
+        "it goes before the first level"
+    );
+    (world, long)
+}
+
+#[test]
+fn a_day_of_waiting_earns_a_turn_of_an_hour() {
+    let (mut world, long) = given_a_turn(TIME_SHARING_LEVEL);
+    let turn_ends_us = world.now_us + HOUR_US;
+    world.now_us += MINUTE_US;
+    let meanwhile = plan(&world.state, world.now_us);
+    assert!(meanwhile.is_empty());
+    assert_eq!(meanwhile.again_at_us, Some(turn_ends_us));
+    world.now_us = turn_ends_us;
+    assert_eq!(world.plan_and_preempt(), [long]);
+}
+
+#[test]
+fn a_turn_has_no_end_until_every_coordinator_knows_turns() {
+    let (mut world, long) = given_a_turn(TIME_SHARING_LEVEL - 1);
+    world.now_us += 2 * HOUR_US;
+    assert_eq!(world.plan_and_preempt(), []);
+    let level = TIME_SHARING_LEVEL;
+    world.accept(Command::AdoptRules(commands::AdoptRules { level }));
+    assert_eq!(world.plan_and_preempt(), [long]);
+}
+
+#[test]
+fn a_claimant_that_needs_idle_devices_too_leaves_another_the_node_of_its_victim() {
+    let nodes = ["node-1", "node-2", "node-3", "node-4"].map(|name| (name, "4xA100-80G"));
+    let mut world = sharing_time(&nodes, TIME_SHARING_LEVEL);
+    let first = world.submit(WorkloadSpec {
+        nodes: 2,
+        ..gpus(4)
+    });
+    world.place_on(
+        first,
+        &[("node-1", &[0, 1, 2, 3]), ("node-2", &[0, 1, 2, 3])],
+    );
+    let [second, _] = ["node-3", "node-4"].map(|node| {
+        let run = world.submit(gpus(2));
+        world.place_on(run, &[(node, &[0, 1])]);
+        run
+    });
+    world.now_us += 2 * HOUR_US;
+    let gang = world.submit(WorkloadSpec {
+        nodes: 3,
+        ..gpus(2)
+    });
+    let whole = world.submit(gpus(4));
+    let preemptions = [(first, gang), (second, whole)].map(|(run, claimant)| Preemption {
+        run,
+        attempt: 1,
+        claimant,
+        moves_to: None,
+    });
+    world.accept(Command::Preempt(commands::Preempt {
+        preemptions: preemptions.into(),
+    }));
+    world.submit(gpus(2));
+    assert_eq!(world.plan_and_place(), []);
+}
+
 /// Two nodes of four GPUs, each with one run of a GPU, and a run that waits for a whole node.
 fn scattered(mut world: World, small: WorkloadSpec) -> (World, [RunId; 2], RunId) {
     let smalls = ["node-1", "node-2"].map(|node| {
@@ -102,6 +185,22 @@ fn a_small_run_moves_so_that_a_large_one_fits_and_both_run() {
     assert_eq!(world.plan_and_preempt(), [], "no other moves meanwhile");
     world.end(moved, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [large, moved]);
+}
+
+#[test]
+fn a_move_that_waits_for_the_minimum_time_is_planned_again_then() {
+    let mut world = sharing_time(TWO_NODES, TIME_SHARING_LEVEL);
+    let smalls = ["node-1", "node-2"].map(|node| {
+        let run = world.submit(gpus(1));
+        world.place_on(run, &[(node, &[0])]);
+        run
+    });
+    world.submit(gpus(4));
+    let may_move_us = world.state.exempt_until_us(world.run(smalls[0]));
+    assert_eq!(
+        plan(&world.state, world.now_us).again_at_us,
+        Some(may_move_us)
+    );
 }
 
 #[test]
