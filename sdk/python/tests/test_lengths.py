@@ -13,6 +13,12 @@ def test_texts_of_nearly_one_length_share_one_pass():
     assert len(groups([50, 55, 52, 58], 64)) == 1
 
 
+def test_fewer_passes_are_made_where_padding_is_skipped():
+    texts = ["a" * 10, "b" * 150]
+    assert by_length(texts, 64, lambda part: [len(part)] * len(part)) == [1, 1]
+    assert by_length(texts, 64, lambda part: [len(part)] * len(part), skips_padding=True) == [2, 2]
+
+
 def test_no_group_is_larger_than_allowed():
     found = groups([20] * 10, 4)
     assert (len(found), max(map(len, found))) == (3, 4)

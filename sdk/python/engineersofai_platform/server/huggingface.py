@@ -9,7 +9,7 @@ import os
 
 from .. import _learned
 from .._signature import describe
-from . import media, questions
+from . import encoders, media, questions
 from .answering import Answering
 from .columns import Refused, kind_of
 from .language import Language
@@ -178,6 +178,8 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Answering] = None) -> 
     is_sound = task in SOUND_TASKS
     # Rows that go through the network at once.
     together = 1
+    classifies_on_cpu = task in CLASSIFYING_TASKS and pipeline.device.type == "cpu"
+    skips_padding = classifies_on_cpu and encoders.shorten(pipeline.model, pipeline.tokenizer)
 
     def asked(row: Any) -> Any:
         if takes_chats and not isinstance(row, str) and not _is_chat(row):
@@ -196,8 +198,9 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Answering] = None) -> 
         size = 1
         if together > 1:
             size = _at_once(rows, together) if language is None else language.most_at_once(rows)
-        if size > 1 and task in CLASSIFYING_TASKS and pipeline.device.type == "cpu" and set(map(type, rows)) == {str}:
-            return media.written(by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts))))
+        if size > 1 and classifies_on_cpu and set(map(type, rows)) == {str}:
+            answers = by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts)), skips_padding)
+            return media.written(answers)
         answers = pipeline(rows, batch_size=size) if size > 1 else pipeline(rows)
         # Some answer a list of one as if it were none.
         return media.written(answers if isinstance(answers, list) and len(answers) == len(rows) else [answers])
@@ -260,6 +263,8 @@ def _network(model: Any, tokenizer: Any, pictures: Any, device: str) -> Answerin
     writes = getattr(model.config, "is_encoder_decoder", False) and type(model).__name__.endswith(
         "ForConditionalGeneration"
     )
+    classifies_on_cpu = device == "cpu" and type(model).__name__.endswith("ForSequenceClassification")
+    skips_padding = classifies_on_cpu and tokenizer is not None and encoders.shorten(model, tokenizer)
 
     def states(asked: dict[str, Any]) -> Any:
         with torch.inference_mode():
@@ -290,8 +295,8 @@ def _network(model: Any, tokenizer: Any, pictures: Any, device: str) -> Answerin
             return states(tokenizer(part, padding=size > 1, truncation=True, return_tensors="pt"))
 
         # Other networks answer for each token, so that their answers are as long as the longest text beside them.
-        if device == "cpu" and type(model).__name__.endswith("ForSequenceClassification"):
-            return by_length(texts, size, answer)
+        if classifies_on_cpu:
+            return by_length(texts, size, answer, skips_padding)
         answers = [answer(texts[place : place + size]) for place in range(0, len(texts), size)]
         if len(answers) == 1:
             return answers[0]

@@ -1,7 +1,7 @@
 """Which texts go through a network together.
 
-A network computes every text of a batch as if it were as long as the longest. On a processor that padding is paid in
-full, so texts of like length go together, as far as that saves more than another pass costs.
+A network computes every text of a batch as if it were as long as the longest. On a processor that padding takes
+time, so texts of like length go together, as far as that saves more than another pass costs.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ if TYPE_CHECKING:
 # A pass reads all weights once, however little it computes. On a processor that takes as long as computing so many
 # characters.
 PASS_CHARACTERS = 60
+# The same where the linear layers skip padding (`encoders`), which leaves a fifth of its cost.
+PASS_CHARACTERS_OF_SKIPPED_PADDING = 5 * PASS_CHARACTERS
 
 
-def groups(lengths: list[int], most: int) -> list[list[int]]:
+def groups(lengths: list[int], most: int, pass_cost: int = PASS_CHARACTERS) -> list[list[int]]:
     """The positions of texts of these lengths in groups of at most `most`, at the least cost of all passes together."""
     order = sorted(range(len(lengths)), key=lengths.__getitem__)
     # For the first so many in that order: their least cost, and where the last of their groups begins.
     best = [(0, 0)]
     for end, longest in enumerate(order, 1):
         starts = range(max(0, end - most), end)
-        best.append(
-            min((best[start][0] + PASS_CHARACTERS + (end - start) * lengths[longest], start) for start in starts)
-        )
+        best.append(min((best[start][0] + pass_cost + (end - start) * lengths[longest], start) for start in starts))
     found, end = [], len(order)
     while end:
         start = best[end][1]
@@ -34,10 +34,13 @@ def groups(lengths: list[int], most: int) -> list[list[int]]:
     return found
 
 
-def by_length(texts: list[str], most: int, answer: Callable[[list[str]], Any]) -> list[Any]:
+def by_length(
+    texts: list[str], most: int, answer: Callable[[list[str]], Any], skips_padding: bool = False
+) -> list[Any]:
     """The answers to texts in their order, asked for group by group."""
     answers: list[Any] = [None] * len(texts)
-    for group in groups([len(text) for text in texts], most):
+    pass_cost = PASS_CHARACTERS_OF_SKIPPED_PADDING if skips_padding else PASS_CHARACTERS
+    for group in groups([len(text) for text in texts], most, pass_cost):
         for position, one in zip(group, answer([texts[position] for position in group])):
             answers[position] = one
     return answers

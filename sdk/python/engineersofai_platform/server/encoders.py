@@ -1,0 +1,134 @@
+"""Skips the tokens that a text classifier's answer does not depend on.
+
+On a processor nearly all of a transformer's time goes into its linear layers, which compute each token by itself. Two
+kinds of tokens are computed for nothing: padding, and in the last layers all but the first, which is the only one that
+an encoder such as BERT classifies by. No architecture is assumed: a network is tried when it is loaded, and stays as
+it is unless it gives the same answers both ways.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+import threading
+from collections import defaultdict
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any, Optional
+
+# Of unequal lengths, and with more tokens than there are texts, so that the two axes can be told apart.
+PROBE_TEXTS = ["a", "a good day to go out, and a bad day to stay in", "who is it"]
+# Share of the largest score by which rounding may change one.
+ROUNDING = 1e-5
+
+
+def shorten(model: Any, tokenizer: Any) -> bool:
+    """Makes a network for sequence classification skip unused tokens. False: it stays as it is."""
+    import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    if isinstance(getattr(model.forward, "shortcut", None), _Shortcut):
+        return True
+    shortcut = _Shortcut(model)
+    try:
+        with torch.inference_mode():
+            holds = shortcut.try_out(tokenizer(PROBE_TEXTS, padding=True, return_tensors="pt"))
+    except Exception:  # a tokenizer that cannot pad, or a network that takes other inputs
+        holds = False
+    if not holds:
+        shortcut.remove()
+    return holds
+
+
+class _Shortcut:
+    """Stands in for `forward` of a network and of its linear layers."""
+
+    def __init__(self, model: Any) -> None:
+        self._model = model
+        self._replaced: list[tuple[Any, Optional[Callable[..., Any]]]] = []
+        # Layers of whose result only the first token is read.
+        self._first_only: set[Any] = set()
+        # What stands in the place of a token that is skipped.
+        self._filler = 0.0
+        # The shape of the call under way, and where its real and its first tokens are. Several threads may ask.
+        self._call = threading.local()
+
+    def try_out(self, probe: Any) -> bool:
+        """Installs itself, and says whether the network still answers the probe alike."""
+        expected, layers = _answer_and_layers(self._model, probe)
+        self._replace(self._model, self._network)
+        self._model.forward.shortcut = self
+        for layer in layers:
+            self._replace(layer, functools.partial(self._linear, layer))
+        for layer in reversed(layers):
+            self._first_only.add(layer)
+            if not self._ignores_skipped(probe):
+                self._first_only.remove(layer)
+                break
+        found = self._model(**probe).logits
+        return bool(self._first_only) and bool((found - expected).abs().max() <= ROUNDING * expected.abs().max())
+
+    def remove(self) -> None:
+        """Leaves the network as it was."""
+        for module, own in self._replaced:
+            del module.forward
+            if own is not None:
+                module.forward = own
+
+    def _ignores_skipped(self, probe: Any) -> bool:
+        """NaN spreads to whatever is computed from it, however small its weight is. So nothing is padding here."""
+        self._filler = math.nan
+        try:
+            unpadded = {**probe, "attention_mask": probe["attention_mask"].new_ones(probe["attention_mask"].shape)}
+            return bool(self._model(**unpadded).logits.isfinite().all())
+        finally:
+            self._filler = 0.0
+
+    def _replace(self, module: Any, by: Callable[..., Any]) -> None:
+        self._replaced.append((module, vars(module).get("forward")))
+        # Pipelines read the signature.
+        module.forward = functools.wraps(module.forward)(functools.partial(by, module.forward))
+
+    def _network(self, usual: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+        mask = named.get("attention_mask")
+        # A caller's own mask may hide the token that is classified, which is computed all the same.
+        if mask is None or mask.ndim != 2 or not mask[:, 0].all():
+            return usual(*arguments, **named)
+        first = mask.new_zeros(mask.shape)
+        first[:, 0] = 1
+        self._call.positions = (mask.shape, mask.flatten().nonzero()[:, 0], first.flatten().nonzero()[:, 0])
+        try:
+            return usual(*arguments, **named)
+        finally:
+            self._call.positions = None
+
+    def _linear(self, layer: Any, usual: Callable[[Any], Any], states: Any) -> Any:
+        positions = getattr(self._call, "positions", None)
+        if positions is None or states.shape[:-1] != positions[0]:
+            return usual(states)
+        shape, real, first = positions
+        used = first if layer in self._first_only else real
+        if len(used) == shape.numel():
+            return usual(states)
+        computed = usual(states.flatten(0, 1).index_select(0, used))
+        result = computed.new_full((shape.numel(), computed.shape[1]), self._filler)
+        return result.index_copy_(0, used, computed).view(*shape, -1)
+
+
+def _answer_and_layers(model: Any, probe: Any) -> tuple[Any, list[Any]]:
+    """The network's scores, and the linear layers that got one row for each token of each text, in their order."""
+    import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    shapes: dict[Any, set[Any]] = defaultdict(set)
+    hooks = [
+        module.register_forward_pre_hook(lambda layer, given: shapes[layer].add(given[0].shape[:-1]))
+        for module in model.modules()
+        if type(module) is torch.nn.Linear
+    ]
+    try:
+        scores = model(**probe).logits
+    finally:
+        for hook in hooks:
+            hook.remove()
+    return scores, [layer for layer, seen in shapes.items() if seen == {probe["attention_mask"].shape}]
