@@ -141,21 +141,21 @@ class Language:
         is_open = seed is None and not any(getattr(self._config, name, None) for name in COUNTED_BY_CALL)
         waiting = deque(_incomplete(texts))
         batch: list[Text] = []
+        ends = self._ends()
 
-        def another_joins() -> bool:
-            going = _incomplete(batch)
-            if not is_open or not going:
-                return False
-            if not waiting:
+        def next_joins(going: list[Text]) -> bool:
+            if is_open and not waiting:
                 waiting.extend(more(going))
             return bool(waiting) and self.can_join(going, [waiting[0]])
 
+        def cuts_call() -> bool:
+            going = _incomplete(batch)
+            return is_open and bool(going) and next_joins(going)
+
         while waiting or batch:
-            while waiting and (not batch or self.can_join(batch, [waiting[0]])):
+            while not batch or next_joins(batch):
                 batch.append(waiting.popleft())
-                if is_open and not waiting:
-                    waiting.extend(more(batch))
-            call = _Call([Pen(self._tokenizer, text, self._ends()) for text in batch], stepped, another_joins)
+            call = _Call([Pen(self._tokenizer, text, ends) for text in batch], stepped, cuts_call)
             prompts = [text.prompt + text.tokens for text in batch]
             self._generate(prompts, max(text.tokens_left() for text in batch), options, call, call.is_done)
             batch = _incomplete(batch)
