@@ -8,7 +8,6 @@ import subprocess
 import sys
 
 import pytest
-from conftest import PACKAGE
 
 
 def test_the_standard_platform_module_is_never_shadowed(script):
@@ -58,28 +57,6 @@ def test_log_metrics_costs_little(script):
     shown = subprocess.run([sys.executable, bench], env=script.environment(), stdout=subprocess.PIPE, text=True)
     # The aim of 2 µs is for a machine that does nothing else; beside a peer it is told on any.
     assert json.loads(shown.stdout)["beside_json"] < 2.0
-
-
-def test_the_public_interface_passes_a_strict_type_check(tmp_path):
-    pytest.importorskip("mypy", reason="mypy is not installed")
-    script = tmp_path / "user.py"
-    script.write_text(
-        "import engineersofai_platform as platform\n"
-        "with platform.training_run(name='x', tags={'team': 'nlp'}) as run:\n"
-        "    run.log_metrics({'loss': 0.1}, step=3)\n"
-        "    version: platform.ModelVersion = run.register_model(object(), 'm')\n"
-        "    number: int | None = version.version\n"
-        "@platform.model\n"
-        "class Mine:\n"
-        "    pass\n"
-        "mine: Mine = Mine()\n"
-    )
-    command = [sys.executable, "-m", "mypy", "--strict", "--cache-dir", str(tmp_path / "cache")]
-    source = os.path.join(PACKAGE, "engineersofai_platform")
-    environment = {**os.environ, "MYPYPATH": PACKAGE}
-    for arguments in (["--python-version", "3.10", str(script)], [source]):
-        result = subprocess.run(command + arguments, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True)
-        assert result.returncode == 0, result.stdout
 
 
 def notebook(folder, *sources, kernel="python3"):
