@@ -25,12 +25,12 @@ fn main() {
         .replayed;
     let started = Instant::now();
     let calibrated = replay(&history, frame, true, &mut |_| {});
-    let estimates_s = started.elapsed().as_secs_f64() - took_s;
+    let with_estimates_s = started.elapsed().as_secs_f64();
     let scored = calibrated.calibration.unwrap_or_default().scored();
     println!(
         "{{\"runs\":{RUNS},\"devices\":{},\"seconds\":{took_s:.2},\"times_real_time\":{:.0},\
-         \"wait_mean_s\":{},\"preemptions\":{},\"utilisation\":{:.3},\"estimates_seconds\":{estimates_s:.2},\
-         \"estimates\":{},\"within\":{}}}",
+         \"wait_mean_s\":{},\"preemptions\":{},\"utilisation\":{:.3},\
+         \"seconds_with_estimates\":{with_estimates_s:.2},\"estimates\":{},\"within\":{}}}",
         NODES * 8,
         MONTH_US as f64 / 1e6 / took_s,
         total.wait_mean_us / 1_000_000,

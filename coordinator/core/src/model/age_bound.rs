@@ -10,7 +10,7 @@ use super::Run;
 /// (benches/README.md).
 const BOUNDS_UNTIL_KEPT: u64 = 12;
 
-/// Turns that are together as long as the age bound: an hour each by default.
+/// A turn lasts the age bound divided by this: one hour for the default bound of one day.
 const TURNS_PER_BOUND: u64 = 24;
 
 /// The age bound of a pool.
@@ -34,9 +34,7 @@ impl Waited {
     /// Of a run that waits at this moment, or got its devices then.
     pub fn of(run: &Run, until_us: u64) -> Self {
         let total_us = until_us.saturating_sub(run.submitted_us.saturating_add(run.held_us()));
-        let mut latest_first = run.attempts.iter().rev();
-        let ended_us = latest_first.find_map(|attempt| attempt.ended_us);
-        let lately_us = until_us.saturating_sub(ended_us.unwrap_or(run.submitted_us));
+        let lately_us = until_us.saturating_sub(run.waits_since_us());
         Self {
             earlier_us: total_us.saturating_sub(lately_us),
             total_us,

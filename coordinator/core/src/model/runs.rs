@@ -461,6 +461,13 @@ impl Run {
             .fold(0, u64::saturating_add)
     }
 
+    /// When its latest wait for devices began.
+    pub fn waits_since_us(&self) -> u64 {
+        let mut latest_first = self.attempts.iter().rev();
+        let ended_us = latest_first.find_map(|attempt| attempt.ended_us);
+        ended_us.unwrap_or(self.submitted_us)
+    }
+
     /// GPU time that it has had in its attempts that are over, in thousandths of devices times
     /// microseconds.
     pub fn attained_gpu_milli_us(&self) -> u128 {

@@ -111,7 +111,7 @@ fn nodes(kept: &Reservation) -> String {
 
 fn waited_s(state: &State, kept: &Reservation, now_us: u64) -> u64 {
     state.runs().get(&kept.run).map_or(0, |run| {
-        now_us.saturating_sub(super::reserve::waits_since_us(run)) / 1_000_000
+        now_us.saturating_sub(run.waits_since_us()) / 1_000_000
     })
 }
 

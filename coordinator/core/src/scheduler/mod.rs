@@ -88,8 +88,12 @@ impl Plan {
     }
 
     fn look_again_at(&mut self, at_us: u64) {
-        self.again_at_us = Some(self.again_at_us.map_or(at_us, |sooner| sooner.min(at_us)));
+        keep_earliest(&mut self.again_at_us, at_us);
     }
+}
+
+fn keep_earliest(earliest_us: &mut Option<u64>, at_us: u64) {
+    *earliest_us = Some(earliest_us.map_or(at_us, |other_us| other_us.min(at_us)));
 }
 
 /// Proposes devices for waiting runs, and which runs give way to them. Who plans often keeps a

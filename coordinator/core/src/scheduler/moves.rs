@@ -4,7 +4,8 @@
 //! queued like one that gives way, and the next plan starts it again. So only pools that share time move anything: their
 //! runs save checkpoints.
 
-use super::place::Inventory;
+use super::keep_earliest;
+use super::place::{Gang, Inventory};
 use super::reach::clear;
 use crate::model::{
     MemberDemand, Node, NodeName, PoolName, Run, StopReason, TenantName, tenant_and_above,
@@ -12,7 +13,6 @@ use crate::model::{
 use crate::policy::quotas::{self, Standing};
 use crate::policy::{fits_empty, gpu_memory_sums};
 use crate::state::{MemberPlacement, Preemption, State};
-use std::cell::Cell;
 use std::cmp::Reverse;
 
 /// Thousandths of devices that move for one run at most: more would lose more work than the start gains.
@@ -39,13 +39,13 @@ pub struct Gathering<'a> {
     pub run: &'a Run,
     pub demand: &'a MemberDemand,
     pub now_us: u64,
-    /// When a run that was looked at may move that may not yet.
-    pub again_at_us: Cell<Option<u64>>,
+    /// The earliest time at which a run that was too young to move is old enough.
+    pub again_at_us: Option<u64>,
 }
 
 impl<'a> Gathering<'a> {
     /// The moves after which it fits. `room` is what the plan has left free, and is the same afterwards.
-    pub fn moves(&self, room: &mut Inventory) -> Option<Vec<Preemption>> {
+    pub fn moves(&mut self, room: &mut Inventory) -> Option<Vec<Preemption>> {
         if self.state.idle_milli(self.pool) < self.run.spec.gpu_milli() || self.is_capped(self.run)
         {
             return None;
@@ -56,17 +56,20 @@ impl<'a> Gathering<'a> {
         let nodes: Vec<&Node> = nodes
             .filter(|node| room.has(&node.description.name))
             .collect();
-        let mut cleared = nodes.into_iter().filter_map(|node| self.movers_on(node));
         if members == 1 {
-            return cleared.find_map(|movers| self.try_out(movers, room));
+            return nodes.into_iter().find_map(|node| {
+                let movers = self.movers_on(node)?;
+                self.try_out(movers, room)
+            });
         }
+        let cleared = nodes.into_iter().filter_map(|node| self.movers_on(node));
         let mut nodes: Vec<Vec<&Run>> = cleared.collect();
         nodes.sort_by_key(|movers| moved_milli(movers));
         self.try_out(nodes.get(..members)?.concat(), room)
     }
 
     /// The runs that have to leave a node so that a member fits, the smallest first.
-    fn movers_on(&self, node: &Node) -> Option<Vec<&'a Run>> {
+    fn movers_on(&mut self, node: &Node) -> Option<Vec<&'a Run>> {
         fits_empty(node, self.demand).ok()?;
         let runs = self.state.runs();
         let holders = node.members.iter().filter_map(|key| runs.get(&key.run));
@@ -76,14 +79,13 @@ impl<'a> Gathering<'a> {
         clear(node, self.demand, &mut movers, movable).then_some(movers)
     }
 
-    fn may_move(&self, run: &Run) -> bool {
+    fn may_move(&mut self, run: &Run) -> bool {
         if !self.state.may_move_for(self.run, run) || self.is_capped(run) {
             return false;
         }
         let from_us = self.state.exempt_until_us(run);
         if from_us > self.now_us {
-            let sooner_us = self.again_at_us.get().unwrap_or(u64::MAX);
-            self.again_at_us.set(Some(sooner_us.min(from_us)));
+            keep_earliest(&mut self.again_at_us, from_us);
         }
         from_us <= self.now_us
     }
@@ -125,7 +127,7 @@ impl<'a> Gathering<'a> {
         let mut taken: Vec<(MemberDemand, Vec<MemberPlacement>)> = Vec::new();
         for run in std::iter::once(&self.run).chain(&movers) {
             let demand = self.state.policy().demand(&run.spec);
-            match room.take(&demand, super::pass::gang(run, &[])) {
+            match room.take(&demand, Gang::of(run, &[])) {
                 Some(placed) => taken.push((demand, placed)),
                 None => break,
             }

@@ -144,13 +144,13 @@ impl<'a> Pass<'a> {
             let Some(run) = run.filter(|_| !self.awaiting.contains_key(&id)) else {
                 continue;
             };
-            let gathering = Gathering {
+            let mut gathering = Gathering {
                 state: self.state,
                 pool: self.pool,
                 run,
                 demand: &self.state.policy().demand(&run.spec),
                 now_us: self.now_us,
-                again_at_us: None.into(),
+                again_at_us: None,
             };
             let own = self.kept.iter().position(|kept| kept.run == id);
             own.inspect(|own| self.close(*own, false));
@@ -159,7 +159,7 @@ impl<'a> Pass<'a> {
             if let Some(moves) = moves {
                 return plan.preemptions.extend(moves);
             }
-            if let Some(at_us) = gathering.again_at_us.get() {
+            if let Some(at_us) = gathering.again_at_us {
                 plan.look_again_at(at_us);
             }
         }
@@ -534,7 +534,7 @@ impl<'a> Pass<'a> {
             1 => self.state.nodes_near(run),
             _ => Vec::new(),
         };
-        let taken = self.room.take(&demand, gang(run, &near));
+        let taken = self.room.take(&demand, Gang::of(run, &near));
         for kept in &open {
             self.close(*kept, true);
         }
@@ -620,15 +620,6 @@ fn is_lent(
 ) -> bool {
     let kept = quotas::kept_from_milli(tenants, meter, &run.tenant, granted);
     kept == 0 || run.spec.gpu_milli().saturating_add(kept) <= idle_milli()
-}
-
-/// Where the members of a run would rather be.
-pub(super) fn gang<'a>(run: &Run, near: &'a [NodeName]) -> Gang<'a> {
-    Gang {
-        members: run.spec.nodes as usize,
-        spread: run.spec.spread,
-        near,
-    }
 }
 
 /// Memory of devices that placed members take, MiB.

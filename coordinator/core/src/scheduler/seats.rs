@@ -4,8 +4,7 @@
 //! fits, whose victims would then have been stopped in vain. So a run that finds no seat chooses again before all others,
 //! and that stands if they all find seats too.
 
-use super::pass::gang;
-use super::place::Inventory;
+use super::place::{Gang, Inventory};
 use crate::model::{MemberDemand, Run, RunId};
 use crate::state::MemberPlacement;
 
@@ -67,7 +66,8 @@ impl<'a> Seats<'a> {
         claimant: &Claimant<'_>,
         ways: &[MemberDemand],
     ) -> Option<Awaited> {
-        let seat = [&[][..], &self.leaving].into_iter().find_map(|others| {
+        let leaving = Some(&self.leaving[..]).filter(|leaving| !leaving.is_empty());
+        let seat = std::iter::once(&[][..]).chain(leaving).find_map(|others| {
             let members = || {
                 claimant
                     .victims
@@ -77,7 +77,7 @@ impl<'a> Seats<'a> {
             };
             members().for_each(|member| room.release(member));
             let seat = ways.iter().find_map(|way| {
-                let members = room.choose(way, gang(claimant.run, &[]))?;
+                let members = room.choose(way, Gang::of(claimant.run, &[]))?;
                 let demand = way.clone();
                 Some(Awaited { demand, members })
             });

@@ -6,6 +6,7 @@
 use super::occupancy::{Occupancy, Occupant, Row};
 use crate::model::{AgeBound, LAST_LEVEL, NodeName, Progression};
 use crate::policy::quotas::Spare;
+use crate::scheduler::keep_earliest;
 use crate::state::State;
 
 /// What stopping a run costs. Runs of a lower rank give way first, then those that lose less work.
@@ -132,7 +133,7 @@ impl Search<'_> {
             }
         }
         if let Some(at_us) = later.frees_us(missing_milli.saturating_sub(now_milli)) {
-            self.again_at_us = Some(self.again_at_us.map_or(at_us, |other| other.min(at_us)));
+            keep_earliest(&mut self.again_at_us, at_us);
         }
         if missing_milli == 0 {
             return Some((Loss::default(), 0, &row.node));

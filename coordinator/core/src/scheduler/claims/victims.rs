@@ -10,6 +10,7 @@ use crate::model::{
 };
 use crate::policy::fits_without;
 use crate::policy::quotas::{self, Standing};
+use crate::scheduler::keep_earliest;
 use crate::scheduler::reach::{clear, nodes_of, nodes_with_room_soon};
 use crate::state::State;
 use std::cmp::Reverse;
@@ -292,8 +293,8 @@ impl<'a> Claim<'a> {
         }
         let exempt_until_us = self.state.exempt_until_us(victim);
         let is_exempt = exempt_until_us > self.ranking.now_us;
-        if is_exempt && self.again_at_us.is_none_or(|at_us| exempt_until_us < at_us) {
-            self.again_at_us = Some(exempt_until_us);
+        if is_exempt {
+            keep_earliest(&mut self.again_at_us, exempt_until_us);
         }
         !is_exempt
     }

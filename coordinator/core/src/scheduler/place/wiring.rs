@@ -8,7 +8,7 @@
 //! Deliberately lacks bandwidths: which level two devices share decides, not how fast a level is.
 
 use super::class::FreeDevice;
-use crate::model::{NodeDescription, NodeName, WHOLE_DEVICE_MILLI};
+use crate::model::{NodeDescription, NodeName, Run, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A gang's members, and where they would rather be.
@@ -21,6 +21,17 @@ pub struct Gang<'a> {
     /// Nodes that hold its image or its files already: taken before others that are as good. Looked
     /// at for a gang of one alone.
     pub near: &'a [NodeName],
+}
+
+impl<'a> Gang<'a> {
+    /// The members of a run.
+    pub fn of(run: &Run, near: &'a [NodeName]) -> Self {
+        Self {
+            members: run.spec.nodes as usize,
+            spread: run.spec.spread,
+            near,
+        }
+    }
 }
 
 impl From<usize> for Gang<'static> {

@@ -81,13 +81,6 @@ pub struct Keeper<'a> {
     counted: (usize, usize),
 }
 
-/// Since when a run has waited in its turn.
-pub fn waits_since_us(run: &Run) -> u64 {
-    run.last_attempt()
-        .and_then(|attempt| attempt.ended_us)
-        .unwrap_or(run.submitted_us)
-}
-
 /// From when devices are kept for a run that finds no room. Where time is shared, none are kept for a run that is past the
 /// first level: others are meant to pass it until the age bound, and devices would idle for nothing.
 pub fn due_us(state: &State, run: &Run) -> u64 {
@@ -95,7 +88,8 @@ pub fn due_us(state: &State, run: &Run) -> u64 {
     if place.is_some_and(|place| place.level() > 1) {
         return u64::MAX;
     }
-    waits_since_us(run).saturating_add(state.policy().reservation_after_ms.saturating_mul(1000))
+    run.waits_since_us()
+        .saturating_add(state.policy().reservation_after_ms.saturating_mul(1000))
 }
 
 impl<'a> Keeper<'a> {
