@@ -97,7 +97,8 @@ pub(crate) async fn store(
 ) -> Result<(), sqlx::Error> {
     for at_once in ENTRIES_AT_ONCE {
         while let Some((now, later)) = entries.split_at_checked(at_once) {
-            let mut statement = transaction.query(AssertSqlSafe(insert(at_once)));
+            let sql = insert(transaction, at_once);
+            let mut statement = transaction.query(AssertSqlSafe(sql));
             for (record, entry) in now {
                 statement = statement
                     .bind(column(record.sequence))
@@ -117,19 +118,12 @@ pub(crate) async fn store(
     Ok(())
 }
 
-fn insert(count: usize) -> String {
+fn insert(transaction: &Transaction<'_>, count: usize) -> String {
     const COLUMNS: usize = 9;
-    let row = |row: usize| {
-        let places: Vec<String> = (1..=COLUMNS)
-            .map(|place| format!("${}", row * COLUMNS + place))
-            .collect();
-        format!("({})", places.join(", "))
-    };
-    let rows: Vec<String> = (0..count).map(row).collect();
     format!(
         "INSERT INTO audit (sequence, entry_sequence, at_us, actor, action, subject, detail, \
          previous, hash) VALUES {}",
-        rows.join(", ")
+        transaction.rows(count, COLUMNS)
     )
 }
 

@@ -190,7 +190,7 @@ impl Target {
         }
         let sql = format!(
             "INSERT INTO run_param (run_id, name, value) VALUES {}",
-            placeholders(1, params.len(), 3)
+            transaction.rows(params.len(), 3)
         );
         let mut statement = transaction.query(AssertSqlSafe(sql));
         for (name, value) in params {

@@ -181,7 +181,7 @@ async fn store_newest(
         "INSERT INTO series (run_id, name, points, latest_step, latest_time_us, latest_bits) VALUES {} \
          ON CONFLICT (run_id, name) DO UPDATE SET points = excluded.points, latest_step = excluded.latest_step, \
          latest_time_us = excluded.latest_time_us, latest_bits = excluded.latest_bits {returning}",
-        placeholders(1, all.len(), 6)
+        transaction.rows(all.len(), 6)
     );
     let mut statement = transaction.query(AssertSqlSafe(sql));
     for series in all {
@@ -223,7 +223,7 @@ async fn merged_chunks(
     let sql = format!(
         "SELECT c.series_id, c.first_point, c.packed FROM (VALUES {}) AS open CROSS JOIN chunk c \
          WHERE c.series_id = open.column1 AND c.first_point >= open.column2",
-        placeholders(1, open.len(), 2)
+        transaction.rows(open.len(), 2)
     );
     let mut query = transaction.query(AssertSqlSafe(sql));
     for (id, from) in open {
@@ -297,7 +297,7 @@ async fn store_chunks(
         let sql = format!(
             "INSERT INTO chunk (series_id, first_point, packed) VALUES {} \
              ON CONFLICT (series_id, first_point) DO UPDATE SET packed = excluded.packed",
-            placeholders(1, some.len(), 3)
+            transaction.rows(some.len(), 3)
         );
         let mut statement = transaction.query(AssertSqlSafe(sql));
         for chunk in some {

@@ -349,6 +349,15 @@ impl Transaction<'_> {
         }
     }
 
+    /// Placeholders for rows of so many values, in a statement that has no others. SQLite's are not numbered: it finds a
+    /// numbered one by a linear search, so that binding all of them takes quadratic time.
+    pub(crate) fn rows(&self, rows: usize, values: usize) -> String {
+        match self {
+            Self::Sqlite(_) => vec![format!("({})", vec!["?"; values].join(", ")); rows].join(", "),
+            Self::Postgres(_) => placeholders(1, rows, values),
+        }
+    }
+
     /// Whether other coordinators may write to this database.
     pub(crate) fn is_shared(&self) -> bool {
         matches!(self, Self::Postgres(_))
