@@ -5,8 +5,10 @@ import statistics
 import sys
 from collections import defaultdict
 
+OURS = ("Gateway", "Replica")
 
-def main(model: str, ours: str) -> None:
+
+def main(model: str) -> None:
     """Each figure is the median of the turns."""
     turns: dict[int, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
     for line in map(json.loads, sys.stdin):
@@ -19,19 +21,13 @@ def main(model: str, ours: str) -> None:
             {server: statistics.median(turn[key] for turn in lines) for server, lines in servers.items()}
             for key in ("requests_per_s", "p99_ms")
         )
-        best = max(rates.keys() - {ours}, key=rates.__getitem__)
-        figure = {
-            "bench": "serving_peers",
-            "model": model,
-            "clients": clients,
-            "value": rates[ours],
-            "unit": "requests/s",
-        }
-        failed = {key: sum(turn[key] for turn in servers[ours]) for key in ("errors", "wrong")}
+        best = max(rates.keys() - set(OURS), key=rates.__getitem__)
         peer = {"peer": best, "peer_value": rates[best], "peer_p99_ms": p99s[best]}
-        print(
-            json.dumps({**figure, "p99_ms": p99s[ours], **failed, **peer, "ratio": round(rates[ours] / rates[best], 2)})
-        )
+        for ours in (server for server in OURS if server in servers):
+            case = {"bench": "serving_peers", "model": model, "server": ours, "clients": clients}
+            figure = {"value": rates[ours], "unit": "requests/s", "p99_ms": p99s[ours]}
+            counts = {key: sum(turn[key] for turn in servers[ours]) for key in ("errors", "checked", "wrong")}
+            print(json.dumps({**case, **figure, **counts, **peer, "ratio": round(rates[ours] / rates[best], 2)}))
 
 
 if __name__ == "__main__":
