@@ -28,11 +28,8 @@ impl Connection {
         let stream = TcpStream::connect(http.address).await?;
         stream.set_nodelay(true)?;
         let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-        tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                eprintln!("the connection broke: {error}");
-            }
-        });
+        // If it breaks, each request under way fails with the cause.
+        tokio::spawn(connection);
         let token = http.token.context("no token")?;
         Ok(Connection {
             sender,

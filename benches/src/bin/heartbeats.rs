@@ -1,7 +1,7 @@
 //! Agents heard by one leader: how many of their leases are renewed in time, what that costs the leader,
 //! and whether any is believed dead after another has taken over.
 //!
-//! `heartbeats [AGENTS]`: 2,000 when not said. Each has a certificate and a connection of its own and
+//! `heartbeats [AGENTS]`: three sizes if not given. Each has a certificate and a connection of its own and
 //! sends a heartbeat a second; the nodes have no devices, so that nothing else is measured.
 
 use anyhow::{Context as _, Result, ensure};
@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
-const AGENTS: usize = 2_000;
+const AGENTS: [usize; 3] = [200, 1_000, 2_000];
 const STEADY: Duration = Duration::from_secs(30);
 /// The lease of 30 s, its margin, and a look more: by then a leader has given up whoever it will.
 const AFTER_FAILOVER: Duration = Duration::from_secs(45);
@@ -43,9 +43,16 @@ struct Seen {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let agents = std::env::args()
-        .nth(1)
-        .map_or(Ok(AGENTS), |text| text.parse())?;
+    if let Some(agents) = std::env::args().nth(1) {
+        return measure(agents.parse()?).await;
+    }
+    for agents in AGENTS {
+        measure(agents).await?;
+    }
+    Ok(())
+}
+
+async fn measure(agents: usize) -> Result<()> {
     let mut cluster = tokio::task::spawn_blocking(|| Cluster::start(3)).await?;
     let addresses: Vec<http::Uri> = cluster
         .urls()

@@ -1,4 +1,4 @@
-//! Metric points stored a second: journals of four writers, posted as the SDK's flusher posts them.
+//! Metric points stored a second: journals of one or more writers, posted as the SDK's flusher posts them.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -9,15 +9,22 @@ use serde_json::json;
 use std::fmt::Write as _;
 use std::time::Instant;
 
-const WRITERS: usize = 4;
+const WRITERS: [usize; 3] = [1, 4, 16];
 const CALLS: usize = 20;
 const RECORDS: usize = 50;
 const POINTS: usize = 1_000;
 
 #[tokio::main]
 async fn main() -> Result<()> {
+    for writers in WRITERS {
+        measure(writers).await?;
+    }
+    Ok(())
+}
+
+async fn measure(writers: usize) -> Result<()> {
     let platform = Platform::start();
-    let journals: Vec<Vec<Bytes>> = (0..WRITERS)
+    let journals: Vec<Vec<Bytes>> = (0..writers)
         .map(|_| (0..CALLS).map(journal).collect())
         .collect();
     let largest = journals.iter().flatten().map(Bytes::len).max().unwrap_or(0);
@@ -26,10 +33,10 @@ async fn main() -> Result<()> {
         "a call of {largest} bytes is larger than a sender's"
     );
     let started = Instant::now();
-    let mut writers = tokio::task::JoinSet::new();
+    let mut writing = tokio::task::JoinSet::new();
     for (writer, calls) in journals.into_iter().enumerate() {
         let connection = Connection::open(&platform).await?;
-        writers.spawn(async move {
+        writing.spawn(async move {
             let path = format!("/v1/tracking/local-{writer:026}/journal?writer=w-{writer:016x}");
             let mut watermark = 0;
             for call in calls {
@@ -43,10 +50,10 @@ async fn main() -> Result<()> {
             Ok(())
         });
     }
-    while let Some(done) = writers.join_next().await {
+    while let Some(done) = writing.join_next().await {
         done??;
     }
-    let points = WRITERS * CALLS * RECORDS * POINTS;
+    let points = writers * CALLS * RECORDS * POINTS;
     let rate = points as f64 / started.elapsed().as_secs_f64();
     let connection = Connection::open(&platform).await?;
     let path = format!("/v1/tracking/local-{:026}/metrics?key=loss&max_points=2", 0);
@@ -65,7 +72,7 @@ async fn main() -> Result<()> {
         rate,
         "points/s",
         "above 200000",
-        json!({"writers": WRITERS, "points": points, "peer_fdatasync_per_second": syncs}),
+        json!({"writers": writers, "points": points, "peer_fdatasync_per_second": syncs}),
     );
     Ok(())
 }

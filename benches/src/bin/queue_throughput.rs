@@ -1,4 +1,4 @@
-//! Runs started and ended a second from a queue of 2,000 short ones on 64 simulated devices.
+//! Runs started and ended a second from a queue of short ones on 64 simulated devices.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -8,10 +8,17 @@ use platform_e2e::{Options, Platform};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-const RUNS: usize = 2_000;
+const QUEUES: [usize; 3] = [500, 2_000, 8_000];
 
 #[tokio::main]
 async fn main() -> Result<()> {
+    for runs in QUEUES {
+        measure(runs).await?;
+    }
+    Ok(())
+}
+
+async fn measure(runs: usize) -> Result<()> {
     let platform = Platform::start_with(Options {
         devices: vec!["64xA100-80G".to_owned()],
         ..Options::default()
@@ -20,7 +27,7 @@ async fn main() -> Result<()> {
     connection.every_node("cordon").await?;
     let spec =
         json!({"name": "short", "command": ["/bin/true"], "gpus": 1, "tags": {"team": "bench"}});
-    let submits = (0..RUNS).map(|number| {
+    let submits = (0..runs).map(|number| {
         let (connection, spec) = (connection.clone(), spec.clone());
         async move { connection.submit(&format!("key-{number}"), &spec).await }
     });
@@ -42,9 +49,9 @@ async fn main() -> Result<()> {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let took = started.elapsed();
-    let rate = RUNS as f64 / took.as_secs_f64();
+    let rate = runs as f64 / took.as_secs_f64();
     let ended = ended(&connection).await?;
-    ensure!(ended == RUNS, "{ended} of {RUNS} succeeded");
+    ensure!(ended == runs, "{ended} of {runs} succeeded");
     drop(platform);
     let spawns = spawn_per_second()?;
     print(
@@ -52,7 +59,7 @@ async fn main() -> Result<()> {
         rate,
         "runs/s",
         "above 500",
-        json!({"runs": RUNS, "devices": 64, "seconds": took.as_secs_f64(), "peer_spawn_per_second": spawns, "ratio": rate / spawns}),
+        json!({"runs": runs, "devices": 64, "seconds": took.as_secs_f64(), "peer_spawn_per_second": spawns, "ratio": rate / spawns}),
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Submits acknowledged (durable on disk) a second, through one connection and through eight, with
+//! Submits acknowledged (durable on disk) a second, through one connection and through several, with
 //! many requests in flight on each. The nodes are cordoned, so that nothing else is measured.
 
 use anyhow::Result;
@@ -15,7 +15,7 @@ const IN_FLIGHT: usize = 256;
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut rates = Vec::new();
-    for connections in [1, 8] {
+    for connections in [1, 8, 64] {
         rates.push(measure(connections).await?);
     }
     let folder = tempfile::tempdir()?;
