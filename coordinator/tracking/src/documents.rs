@@ -4,7 +4,7 @@
 //! nothing can come between.
 
 use crate::change::Outcome;
-use crate::database::{Transaction, column, record};
+use crate::database::{Transaction, column, placeholders, record};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use serde::Serialize;
@@ -136,10 +136,9 @@ async fn read_each(
 ) -> Result<Vec<Document>, sqlx::Error> {
     let mut found = Vec::new();
     for ids in ids.chunks(ASKED_AT_ONCE) {
-        let places: Vec<String> = (2..ids.len() + 2).map(|at| format!("${at}")).collect();
         let sql = format!(
-            "SELECT id, scope, created_us, body FROM document WHERE kind = $1 AND id IN ({})",
-            places.join(", ")
+            "SELECT id, scope, created_us, body FROM document WHERE kind = $1 AND id IN {}",
+            placeholders(2, 1, ids.len())
         );
         let mut query = transaction.query(AssertSqlSafe(sql)).once().bind(kind);
         for id in ids {

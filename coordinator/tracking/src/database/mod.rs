@@ -1,9 +1,9 @@
 //! Where the store keeps what it keeps: an embedded SQLite, or a PostgreSQL that several coordinators
 //! share.
 //!
-//! Both databases take every statement of this crate as it is written, placeholders included, so each
-//! stands once, where it is needed. What differs is in this folder alone: how a connection is made, what
-//! a transaction must say when others write beside it, and what a text may hold. sqlx's own `Any` would
+//! Both databases take every statement of this crate as it is written, so each stands once, where it is
+//! needed. What differs is in this folder alone: how a connection is made, what a transaction must say when
+//! others write beside it, the placeholders of many rows, and what a text may hold. sqlx's own `Any` would
 //! hide these differences too well: it opens SQLite by a URL, which has no word for the settings that
 //! make an acknowledged write durable, and prints that URL with its password.
 
