@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 # Of unequal lengths, and with more tokens than there are texts, so that the two axes can be told apart.
 PROBE_TEXTS = ["a", "a good day to go out, and a bad day to stay in", "who is it"]
-# Share of the largest score by which rounding may change one.
+# Allowed difference between scores, relative to the largest score.
 ROUNDING = 1e-5
 
 
@@ -66,8 +66,10 @@ class _Shortcut:
             if not self._ignores_skipped(probe):
                 self._first_only.remove(layer)
                 break
+        if not self._first_only:
+            return False
         found = self._model(**probe).logits
-        return bool(self._first_only) and bool((found - expected).abs().max() <= ROUNDING * expected.abs().max())
+        return bool((found - expected).abs().max() <= ROUNDING * expected.abs().max())
 
     def remove(self) -> None:
         """Leaves the network as it was."""
@@ -77,7 +79,10 @@ class _Shortcut:
                 module.forward = own
 
     def _ignores_skipped(self, probe: Any) -> bool:
-        """NaN spreads to whatever is computed from it, however small its weight is. So nothing is padding here."""
+        """Fills skipped tokens with NaN: if the scores stay finite, they do not depend on those tokens.
+
+        The mask is all ones here, because NaN in padding would reach the scores even through a weight of zero.
+        """
         self._filler = math.nan
         try:
             unpadded = {**probe, "attention_mask": probe["attention_mask"].new_ones(probe["attention_mask"].shape)}
@@ -92,12 +97,13 @@ class _Shortcut:
 
     def _network(self, usual: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
         mask = named.get("attention_mask")
-        # A caller's own mask may hide the token that is classified, which is computed all the same.
+        # The classifier reads the first token even if the caller's mask hides it, so nothing is skipped then.
         if mask is None or mask.ndim != 2 or not mask[:, 0].all():
             return usual(*arguments, **named)
-        first = mask.new_zeros(mask.shape)
-        first[:, 0] = 1
-        self._call.positions = (mask.shape, mask.flatten().nonzero()[:, 0], first.flatten().nonzero()[:, 0])
+        import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+        first = torch.arange(0, mask.numel(), mask.shape[1])
+        self._call.positions = (mask.shape, mask.flatten().nonzero()[:, 0], first)
         try:
             return usual(*arguments, **named)
         finally:
