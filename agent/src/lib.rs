@@ -9,6 +9,7 @@ mod cache;
 mod config;
 pub mod confinement;
 mod crash;
+pub mod file_lock;
 pub mod journal;
 pub mod launcher;
 mod machine;

@@ -4,6 +4,7 @@ use crate::attempt::records;
 use crate::cache::blobs::BlobCache;
 use crate::cache::sdk;
 use crate::config::{AgentConfig, AgentError, MetricsEndpoint, Standing};
+use crate::file_lock::FileLock;
 use crate::launcher::{self, Word};
 use crate::machine::host::{self, Host};
 use crate::membership::own_key;
@@ -137,9 +138,9 @@ fn storage(path: &Path) -> impl FnOnce(io::Error) -> AgentError {
     move |error| AgentError::Storage { path, error }
 }
 
-/// Makes the agent's folder and takes it for this process, for as long as the returned file is open. The settings then
+/// Makes the agent's folder and takes it for this process, for as long as the returned lock lives. The settings then
 /// name the folder in full and have the agent's own key.
-fn take_folder(config: AgentConfig) -> Result<(Arc<AgentConfig>, File), AgentError> {
+fn take_folder(config: AgentConfig) -> Result<(Arc<AgentConfig>, FileLock), AgentError> {
     let folder = &config.data_folder;
     fs::create_dir_all(folder).map_err(storage(folder))?;
     // Canonical, because workloads see these paths from other folders.
@@ -159,13 +160,11 @@ fn take_folder(config: AgentConfig) -> Result<(Arc<AgentConfig>, File), AgentErr
     Ok((Arc::new(config), lock))
 }
 
-fn lock(folder: &Path) -> Result<File, AgentError> {
+fn lock(folder: &Path) -> Result<FileLock, AgentError> {
     let path = folder.join(launcher::AGENTS_LOCK);
     let file = File::create(&path).map_err(storage(&path))?;
-    match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
-        Err(_) => Err(AgentError::InUse(folder.to_owned())),
-    }
+    let lock = FileLock::take_over(&file).map_err(storage(&path))?;
+    lock.ok_or_else(|| AgentError::InUse(folder.to_owned()))
 }
 
 /// What this machine is, and its devices.

@@ -42,7 +42,7 @@ fn is_held(locks: &str, file: u64, process: i32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::fs::{FlockOperation, flock};
+    use crate::file_lock::FileLock;
 
     #[test]
     fn whoever_holds_the_lock_is_the_agent_and_nobody_else() {
@@ -50,9 +50,9 @@ mod tests {
         let path = folder.path().join(AGENTS_LOCK);
         let (stream, _other) = UnixStream::pair().unwrap();
         assert!(is_agent(&stream, &path), "there has been no agent");
-        let lock = fs::File::create(&path).unwrap();
+        let file = fs::File::create(&path).unwrap();
         assert!(!is_agent(&stream, &path));
-        flock(&lock, FlockOperation::LockExclusive).unwrap();
+        let lock = FileLock::try_exclusive(&file).unwrap().unwrap();
         assert!(is_agent(&stream, &path));
         drop(lock);
         assert!(!is_agent(&stream, &path));

@@ -117,7 +117,6 @@ pub(super) fn holds(attempt: &Attempt) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt as _;
     use std::path::Path;
     use std::process::Command;
 
@@ -129,8 +128,11 @@ mod tests {
              start_server*) [ {servers} ] ;;\nget_server_list) echo {servers} ;;\n\
              *status\\ {servers}) echo ACTIVE\nesac\n"
         );
-        fs::write(&program, script).unwrap();
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+        // Written by a child. Opened here, the file could be inherited by what another test starts, and a file that is
+        // open for writing cannot be executed.
+        let write = ["-c", r#"printf %s "$0" > "$1" && chmod +x "$1""#, &script];
+        let written = Command::new("sh").args(write).arg(program).status();
+        assert!(written.unwrap().success());
     }
 
     #[test]

@@ -51,7 +51,10 @@ impl Node {
         config.confined = false;
         config.containers_only = self.containers_only;
         self.shutdown = CancellationToken::new();
-        self.running = Some(tokio::spawn(agent::run(config, self.shutdown.clone())));
+        let agent = agent::run(config, self.shutdown.clone());
+        // Without this line, a test whose agent does not start only shows that it waited in vain.
+        let report = |error: &_| eprintln!("the agent ended: {error}");
+        self.running = Some(tokio::spawn(async move { agent.await.inspect_err(report) }));
     }
 
     async fn stop(&mut self) {

@@ -11,14 +11,13 @@ use super::own::{Environment, Shared};
 use super::pythons::Pythons;
 use crate::attempt::exit::read_exit;
 use crate::attempt::storage_failure;
+use crate::file_lock::FileLock;
 use crate::machine::disk::replace;
 use crate::runtime::indexes::{self, Indexes};
 use crate::runtime::requirements::references::{self, OfProjects};
 use crate::runtime::requirements::{self, Requirements};
 use crate::runtime::turns::Turns;
 use crate::runtime::{Attempt, LaunchFailure, Progress};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -63,8 +62,11 @@ pub struct Environments {
 /// with the process that holds it; an installer does not inherit it.
 #[derive(Debug)]
 struct Lock {
-    _file: File,
+    _held: FileLock,
 }
+
+/// [`FileLock::try_shared`] or [`FileLock::try_exclusive`].
+type TryLock = fn(&File) -> io::Result<Option<FileLock>>;
 
 impl Environments {
     /// Opens the cache; `limit` environments are kept, the least recently used go first.
@@ -242,7 +244,7 @@ impl Environments {
     /// Takes it if it is complete. One that another builds or removes just now is not.
     fn take_if_free(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
         let path = self.lock_path(environment);
-        match Lock::try_open(&path, FlockOperation::NonBlockingLockShared) {
+        match Lock::try_open(&path, FileLock::try_shared) {
             Ok(Some(lock)) => lock.take(environment, attempt),
             Ok(None) => Ok(false),
             Err(error) => Err(storage_failure(&path, &error)),
@@ -254,7 +256,7 @@ impl Environments {
         let path = self.lock_path(environment);
         let mut told = false;
         loop {
-            let lock = Lock::try_open(&path, FlockOperation::NonBlockingLockExclusive)
+            let lock = Lock::try_open(&path, FileLock::try_exclusive)
                 .map_err(|error| storage_failure(&path, &error))?;
             if let Some(lock) = lock {
                 return Ok(lock);
@@ -288,10 +290,7 @@ impl Environments {
     /// attempt holds stays, however long ago it was taken into use; so does one used within a day, which
     /// is likely to be wanted again. Both are looked at under the lock: nobody takes it in between.
     fn put_away(&self, path: &Path, attempts: &Path) -> Option<PathBuf> {
-        let lock = Lock::try_open(
-            &self.lock_path(path),
-            FlockOperation::NonBlockingLockExclusive,
-        );
+        let lock = Lock::try_open(&self.lock_path(path), FileLock::try_exclusive);
         let _lock = lock.ok()??;
         let day = Duration::from_secs(24 * 3600);
         let old = used(path)?.elapsed().is_ok_and(|age| age > day);
@@ -311,17 +310,13 @@ impl Environments {
 
 impl Lock {
     /// The lock, unless another holds one that it cannot stand beside.
-    fn try_open(path: &Path, operation: FlockOperation) -> io::Result<Option<Self>> {
+    fn try_open(path: &Path, try_lock: TryLock) -> io::Result<Option<Self>> {
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
             .open(path)?;
-        match flock(&file, operation) {
-            Ok(()) => Ok(Some(Self { _file: file })),
-            Err(Errno::WOULDBLOCK) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        Ok(try_lock(&file)?.map(|held| Self { _held: held }))
     }
 
     /// Whether the environment is complete; then the attempt holds it from now on, and it counts as used.
@@ -785,10 +780,7 @@ def build_wheel(folder, config_settings=None, metadata_directory=None):
         let place = Place::new();
         let environment = place.ensure(&place.attempt(1, "# one\n")).await;
         fs::remove_file(environment.join(MARKER)).unwrap();
-        let name = environment.file_name().unwrap();
-        let path = place.folder.path().join("environments/locks").join(name);
-        let other = File::open(&path).unwrap();
-        flock(&other, FlockOperation::LockExclusive).unwrap();
+        let other = locked(&environment, FileLock::try_exclusive);
         let attempt = place.attempt(2, "# one\n");
         let (events, mut heard) = tokio::sync::mpsc::unbounded_channel();
         let progress = Progress::new(attempt.key(), events);
@@ -807,11 +799,10 @@ def build_wheel(folder, config_settings=None, metadata_directory=None):
     }
 
     /// The lock on an environment, as another process has it.
-    fn locked(environment: &Path, operation: FlockOperation) -> File {
+    fn locked(environment: &Path, try_lock: TryLock) -> Lock {
         let locks = environment.parent().unwrap().join(LOCKS);
-        let file = File::open(locks.join(environment.file_name().unwrap())).unwrap();
-        flock(&file, operation).unwrap();
-        file
+        let path = locks.join(environment.file_name().unwrap());
+        Lock::try_open(&path, try_lock).unwrap().unwrap()
     }
 
     #[tokio::test]
@@ -822,7 +813,7 @@ def build_wheel(folder, config_settings=None, metadata_directory=None):
         fs::remove_dir_all(&first.folder).unwrap();
         age(&environment);
         // It is looked at before the other has written down that it holds it.
-        let other = locked(&environment, FlockOperation::LockShared);
+        let other = locked(&environment, FileLock::try_shared);
         place.ensure(&place.attempt(2, "# two\n")).await;
         assert!(environment.join(MARKER).exists());
 
@@ -836,7 +827,7 @@ def build_wheel(folder, config_settings=None, metadata_directory=None):
         let place = Place::new();
         let environment = place.ensure(&place.attempt(1, "# one\n")).await;
         // The other has seen that nobody holds it, and removes it next.
-        let other = locked(&environment, FlockOperation::LockExclusive);
+        let other = locked(&environment, FileLock::try_exclusive);
         let attempt = place.attempt(2, "# one\n");
         let build = place.ensure(&attempt);
         tokio::pin!(build);

@@ -2,7 +2,7 @@
 //! file names the holder.
 
 use crate::failure::{Failure, on_path};
-use rustix::fs::{FlockOperation, flock};
+use agent::file_lock::FileLock;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{Read, Seek, Write};
@@ -13,6 +13,7 @@ use std::path::Path;
 #[derive(Debug)]
 pub struct Lock {
     file: File,
+    _held: FileLock,
 }
 
 /// What the lock file says of its holder.
@@ -39,7 +40,7 @@ pub fn take(folder: &Path) -> Result<Lock, Failure> {
         .mode(0o600)
         .open(&path)
         .map_err(on_path("open", &path))?;
-    if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+    let Some(held) = FileLock::take_over(&file).map_err(on_path("lock", &path))? else {
         let mut text = String::new();
         let _ = file.read_to_string(&mut text);
         let holder: Holder = serde_json::from_str(&text).unwrap_or_default();
@@ -53,8 +54,8 @@ pub fn take(folder: &Path) -> Result<Lock, Failure> {
             "use that one, stop it with `kill {}`, or give this one --data DIR",
             holder.pid
         )));
-    }
-    let mut lock = Lock { file };
+    };
+    let mut lock = Lock { file, _held: held };
     lock.say("starting").map_err(on_path("write", &path))?;
     Ok(lock)
 }
