@@ -4,10 +4,11 @@
 use crate::engine::Engine;
 use crate::machines::{Machines, within};
 use crate::platform::{Finished, binary, finish, kill_all_of};
+use crate::ports::free_address;
 use crate::wait::eventually;
 use serde_json::Value;
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
@@ -81,12 +82,6 @@ struct Coordinator {
 const ADMINISTRATOR: &str = "admin";
 /// The disk of a coordinator on a machine of its own: twice what it wants to be free, and more.
 const DISK_MIB: u64 = 192;
-
-/// An address that nobody uses now.
-pub fn free_address() -> SocketAddr {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    free.unwrap_or_else(|error| panic!("no free port: {error}"))
-}
 
 impl Cluster {
     /// So many coordinators, all of which vote.

@@ -11,6 +11,7 @@ pub mod http;
 pub mod load;
 pub mod machines;
 pub mod platform;
+pub mod ports;
 pub mod postgres;
 pub mod proxy;
 pub mod random;

@@ -1,6 +1,7 @@
 //! One platform in a folder of its own: started, killed, started again, asked by its own binary.
 
 use crate::http::Http;
+use crate::ports::free_address;
 use crate::wait::eventually;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -180,10 +181,8 @@ impl Platform {
             .and_then(|out| Ok((out.try_clone()?, out)));
         let (out, err) = log.unwrap_or_else(|error| panic!("no log file: {error}"));
         let mut command = self.command(&["up"]);
-        command.arg("--listen").arg(
-            self.address
-                .map_or("127.0.0.1:0".to_owned(), |address| address.to_string()),
-        );
+        let address = self.address.unwrap_or_else(free_address);
+        command.args(["--listen", &address.to_string()]);
         // Platforms of tests stand beside each other.
         command.args(["--serve", "127.0.0.1:0"]);
         for devices in &self.options.devices {

@@ -4,10 +4,11 @@
 use fake_nvml::Driver;
 use platform_e2e::engine::path_with;
 use platform_e2e::http::Http;
+use platform_e2e::ports::free_address;
 use platform_e2e::wait::{eventually, eventually_within, skip};
 use platform_e2e::{Options, Platform, SecondNode};
 use serde_json::{Value, json};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -57,8 +58,7 @@ impl Rig {
         let path = programs.map(|programs| ("PATH", path_with(programs)));
         let environment = environment.iter().cloned();
         let environment = environment.chain([library]).chain(path);
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-        let metrics = free.expect("a free port");
+        let metrics = free_address();
         let platform = Platform::start_with(Options {
             devices: Vec::new(),
             arguments: ["--metrics", &metrics.to_string()]

@@ -2,8 +2,8 @@
 //! what befalls replicas, nodes, gateways and coordinators.
 
 use crate::deployments::{ROWS, script};
-use platform_e2e::cluster::free_address;
 use platform_e2e::platform::signal;
+use platform_e2e::ports::free_address;
 use platform_e2e::{Cluster, Http, Postgres, eventually, finish, skip};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -2,7 +2,7 @@
 //! new data through gates and canary into production, although the leader dies on the way.
 
 use crate::pipelines::steps;
-use platform_e2e::cluster::free_address;
+use platform_e2e::ports::free_address;
 use platform_e2e::{Cluster, Http, Postgres, eventually, finish, skip};
 use serde_json::{Value, json};
 use std::fs;

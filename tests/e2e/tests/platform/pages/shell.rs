@@ -3,8 +3,8 @@
 use super::block::{Action, Block, Exchange, check};
 use super::printed::missing;
 use platform_e2e::binary;
-use platform_e2e::cluster::free_address;
 use platform_e2e::platform::kill_all_of;
+use platform_e2e::ports::free_address;
 use platform_e2e::wait::PATIENCE;
 use std::collections::BTreeMap;
 use std::fs;
