@@ -449,7 +449,8 @@ impl Target<'_, '_> {
             framework: &framework,
             manifest: &manifest,
             files,
-            version: version.unwrap_or(0),
+            number: version,
+            above: 0,
         };
         match store_version(self.transaction, new).await? {
             Ok(version) => {

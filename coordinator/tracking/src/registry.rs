@@ -37,8 +37,11 @@ pub(crate) struct Version<'a> {
     pub framework: &'a str,
     pub manifest: &'a str,
     pub files: &'a [Artifact],
-    /// Its number, unless that is taken.
-    pub version: u64,
+    /// The number that the platform has given it. It is kept unless it is taken, also when a higher one was stored first:
+    /// the audit has it.
+    pub number: Option<u64>,
+    /// Otherwise its number is above this one, and above all that are stored.
+    pub above: u64,
 }
 
 /// Stores a new version under its number or the next one. Models are locked, so nobody else can take the number.
@@ -66,23 +69,32 @@ pub(crate) async fn store_version(
     }
     let files =
         serde_json::to_string(new.files).map_err(|error| sqlx::Error::Encode(error.into()))?;
-    let (version,): (i64,) = transaction
+    let (last, taken): (i64, i64) = transaction
         .query(
-            "INSERT INTO model_version (name, version, run_id, framework, manifest, files, created_us) \
-             SELECT $1, CASE WHEN COALESCE(MAX(version), 0) < $7 THEN $7 \
-             ELSE COALESCE(MAX(version), 0) + 1 END, $2, $3, $4, $5, $6 \
-             FROM model_version WHERE name = $1 RETURNING version",
+            "SELECT COALESCE(MAX(version), 0), COUNT(CASE WHEN version = $2 THEN 1 END) \
+             FROM model_version WHERE name = $1",
         )
         .bind(new.name)
+        .bind(column(new.number.unwrap_or(0)))
+        .fetch_one()
+        .await?;
+    let given = new.number.filter(|_| taken == 0);
+    let version = given.unwrap_or_else(|| new.above.max(last as u64) + 1);
+    transaction
+        .query(
+            "INSERT INTO model_version (name, version, run_id, framework, manifest, files, created_us) \
+             VALUES ($1, $2, $3, $4, $5, $6, $7)",
+        )
+        .bind(new.name)
+        .bind(column(version))
         .bind(new.run_id)
         .bind(new.framework)
         .bind(new.manifest)
         .bind(&files)
         .bind(column(now_us()))
-        .bind(column(new.version))
-        .fetch_one()
+        .execute()
         .await?;
-    Ok(Ok(version as u64))
+    Ok(Ok(version))
 }
 
 impl Tracking {
@@ -117,7 +129,8 @@ impl Tracking {
                     framework: &new.framework,
                     manifest: &new.manifest.to_string(),
                     files: &new.files,
-                    version: number.unwrap_or(new.above + 1),
+                    number,
+                    above: new.above,
                 };
                 let stored = store_version(transaction, version).await?;
                 Ok(stored.map_err(TrackingError::Invalid))

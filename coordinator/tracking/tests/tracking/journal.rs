@@ -3,7 +3,8 @@
 use crate::place::{Place, on_each_database};
 use crate::{ana, append, found, newest, points_line, steps};
 use bytes::Bytes;
-use coordinator_tracking::{MAX_CALL_BYTES, Progress, TrackingError};
+use coordinator_tracking::{MAX_CALL_BYTES, Numbering, Progress, TrackingError};
+use std::sync::Arc;
 
 on_each_database!(
     a_run_is_told_by_its_records,
@@ -16,6 +17,7 @@ on_each_database!(
     wrong_names_and_too_many_bytes_are_refused_at_the_door,
     a_torn_last_line_waits_for_its_other_half,
     versions_count_up_within_a_name_and_a_record_sent_again_keeps_its_own,
+    a_version_keeps_its_given_number_although_a_higher_one_was_stored_first,
     a_run_that_no_sdk_opened_is_unknown_but_there,
     opened_again_it_runs_and_one_good_end_does_not_hide_a_bad_one,
     not_a_number_and_a_clock_that_jumps_back_are_kept_as_they_are,
@@ -255,6 +257,23 @@ async fn versions_count_up_within_a_name_and_a_record_sent_again_keeps_its_own(p
     assert_eq!(model.versions[2].version, 3);
     assert_eq!(model.versions[2].files[0].path, "model.bin");
     assert_eq!(tracking.model("c").await.unwrap(), None);
+}
+
+/// A coordinator may die between numbering a version and storing it, and another run be stored before it is sent again.
+async fn a_version_keeps_its_given_number_although_a_higher_one_was_stored_first(place: Place) {
+    let tracking = place.open().await;
+    // Only a number that is taken is replaced.
+    for (sequence, (given, stored)) in (1..).zip([(2, 2), (1, 1), (4, 4), (3, 3), (3, 5)]) {
+        let numbering: Numbering = Arc::new(move |_| Box::pin(async move { Ok(Some(given)) }));
+        let numbered = tracking.clone().numbered_by(numbering);
+        let line = model_line(sequence, "digits");
+        let (_, results) = append(&numbered, "w-1", &line).await.unwrap();
+        let answer = format!(r#"{{"model":"digits","sequence":{sequence},"version":{stored}}}"#);
+        assert_eq!(results, [answer]);
+    }
+    let model = tracking.model("digits").await.unwrap().unwrap();
+    let versions = model.versions.iter().map(|version| version.version);
+    assert_eq!(versions.collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
 }
 
 async fn a_run_that_no_sdk_opened_is_unknown_but_there(place: Place) {
