@@ -14,15 +14,15 @@ const PAGES = {
   runs: () => import("./pages/runs.js"),
   run: () => import("./pages/run.js"),
   compare: () => import("./pages/compare.js"),
-  now: () => import("./pages/now.js"),
+  cluster: () => import("./pages/cluster.js"),
   node: () => import("./pages/node.js"),
   models: () => import("./pages/models.js"),
   model: () => import("./pages/model.js"),
-  money: () => import("./pages/money.js"),
-  people: () => import("./pages/people.js"),
+  costs: () => import("./pages/costs.js"),
+  teams: () => import("./pages/teams.js"),
 };
 /** Pages of one thing, below the page of all of them. @type {Record<string, string>} */
-const ONE = { runs: "run", now: "node", models: "model" };
+const ONE = { runs: "run", cluster: "node", models: "model" };
 
 /** An error in one page must not take the navigation with it. */
 class Guard extends Component {

@@ -26,7 +26,7 @@ export function described(node, device, runs) {
     const run = runs.get(id);
     return run ? `${id} ${run.spec.name}, ${run.user} (${run.tenant})` : id;
   });
-  const words = { ill: "withheld or not answering", away: `free, but its node is ${node.state}`, free: "free", other: "used outside the platform", idle: "idle", busy: "busy" };
+  const words = { ill: "quarantined or not responding", away: `free, but its node is ${node.state}`, free: "free", other: "used outside the platform", idle: "idle", busy: "busy" };
   const state = condition(node, device);
   const load = device.utilization_percent === undefined ? "" : `, ${number(Math.round(device.utilization_percent))} % busy`;
   const part = device.share_allocated_milli && device.share_allocated_milli < 1000 ? `, ${gpus(device.share_allocated_milli)} of it granted` : "";

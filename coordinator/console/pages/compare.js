@@ -85,9 +85,9 @@ export default function Compare({ query }) {
     <label class="inline">Best by<select value=${best} onChange=${(/** @type {any} */ event) => refine({ by: event.target.value })}>
       ${metrics.map((key) => html`<option value=${key} selected=${key === best}>${key}</option>`)}</select></label>`}>
     ${leader && rows.length > 1 && html`<p class="lead"><a href=${link(`runs/${encodeURIComponent(leader.id)}`)}>${shortId(leader.id)}</a> is best, with ${best} ${number(leader.metrics[best])}${params.length > 0 && html`<span class="muted"> at ${params.slice(0, 4).map((key) => `${key} ${plain(leader.params[key] ?? "–")}`).join(", ")}</span>`}.</p>`}
-    ${rows.length > 2 && params.length > 0 && best && html`<section><h2>What leads where</h2>
+    ${rows.length > 2 && params.length > 0 && best && html`<section><h2>Parameters and results</h2>
       <${Parallel} rows=${shown} columns=${params.slice(0, 7).map((key) => `params.${key}`)} best=${`metrics.${best}`} lower=${lower} point=${point} aim=${aim} /></section>`}
-    <section><div class="section-head"><h2>${params.length ? "What differs" : "Results"}</h2>
+    <section><div class="section-head"><h2>${params.length ? "Differences" : "Results"}</h2>
       ${same.length > 0 && html`<span class="muted cut" title=${same.map((key) => `${key}: ${plain(rows[0]?.params[key])}`).join("\n")}>the same: ${same.slice(0, 5).join(", ")}${same.length > 5 && ` and ${same.length - 5} more`}</span>`}</div>
       <div class="scroll comparison" tabindex="0" role="region" aria-label="Params and results"><table class="rows"><thead><tr><th scope="col">Run</th>
         ${params.map((key) => html`<th scope="col" class="right">${key}</th>`)}
@@ -100,7 +100,7 @@ export default function Compare({ query }) {
         ${params.map((key) => html`<td class="right">${plain(one.params[key] ?? "")}</td>`)}
         ${results.map((key) => html`<td class="right ${one.metrics[key] === top[key] && rows.length > 1 ? "best" : ""}">${number(valueOf(one, `metrics.${key}`))}</td>`)}
       </tr>`)}</tbody></table></div></section>
-    ${metrics.length > 0 && html`<section><div class="section-head"><h2>Curves</h2><div class="actions wrap">${controls}</div></div>
+    ${metrics.length > 0 && html`<section><div class="section-head"><h2>Metrics</h2><div class="actions wrap">${controls}</div></div>
       ${grouped(metrics.filter((key) => rows.some((one) => one.curves.includes(key)))).map(([group, keys]) => html`<div class="charts large" key=${group}>${keys.map((key) => html`<${Together} key=${key} title=${key} entries=${entries(shown, key, colours)} view=${view} point=${point} aim=${aim} />`)}</div>`)}</section>`}
     ${metrics.length === 0 && html`<${Empty} small title="None of these runs has recorded metrics" command=${'run.log_metrics({"loss": loss})'} />`}
   <//>`;

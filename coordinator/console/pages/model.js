@@ -88,8 +88,8 @@ export default function ModelPage({ id }) {
   const asked = active.flatMap((one) => (one.approval?.state === "awaited" ? [one.approval] : []));
   return html`<${Page} title=${id} crumb=${crumb} actions=${before && deployment?.production && html`<button class="button danger" onClick=${() => act("rollback")}>Roll back</button>`}>
     <${Problem} error=${error} />
-    ${asked.length > 0 && html`<section class="first"><h2>Waits for approval</h2><${Approvals} approvals=${asked} releases=${releases.map((one) => ({ ...one, model: id }))} then=${reload} /></section>`}
-    <section class="first"><h2>Serves now</h2>
+    ${asked.length > 0 && html`<section class="first"><h2>Pending approvals</h2><${Approvals} approvals=${asked} releases=${releases.map((one) => ({ ...one, model: id }))} then=${reload} /></section>`}
+    <section class="first"><h2>Serving</h2>
       ${serving.length ? html`<ul>${serving.map((one) => html`<${Serving} key=${one.version} model=${id} release=${one} act=${act} promote=${promote} />`)}</ul>`
         : html`<${Empty} small title="Not served yet" command=${`platform deploy ${id}`} />`}</section>
     ${active.length > 0 && html`<section><h2>Last hour</h2><${Traffic} minutes=${minutes} /></section>`}

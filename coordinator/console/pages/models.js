@@ -23,9 +23,9 @@ export default function Models() {
   const awaited = value.approvals.filter((one) => one.state === "awaited");
   return html`<${Page} title="Models">
     <${Problem} error=${error} />
-    ${awaited.length > 0 && html`<section class="first"><h2>Waits for approval</h2><${Approvals} approvals=${awaited} releases=${releasesOf(value.deployments)} then=${reload} /></section>`}
+    ${awaited.length > 0 && html`<section class="first"><h2>Pending approvals</h2><${Approvals} approvals=${awaited} releases=${releasesOf(value.deployments)} then=${reload} /></section>`}
     ${!value.models.length && html`<${Empty} title="No models yet" command=${'run.register_model(model, "churn")'}>A line at the end of the script saves a model as the next version.<//>`}
-    ${value.models.length > 0 && html`<div class="scroll"><table class="rows"><thead><tr><th scope="col">Model</th><th scope="col">Team</th><th scope="col">Newest</th><th scope="col">Trained by</th><th scope="col">Serves</th><th scope="col" class="right">Registered</th></tr></thead>
+    ${value.models.length > 0 && html`<div class="scroll"><table class="rows"><thead><tr><th scope="col">Model</th><th scope="col">Team</th><th scope="col">Latest</th><th scope="col">Trained by</th><th scope="col">Serving</th><th scope="col" class="right">Registered</th></tr></thead>
       <tbody>${value.models.map((model) => {
         const newest = model.versions.at(-1);
         const deployment = served.get(model.name);

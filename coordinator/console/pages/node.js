@@ -16,7 +16,7 @@ const MIB = 1 << 20;
 /** @param {{id: string, whoami: Whoami}} props */
 export default function Node({ id, whoami }) {
   const { value, error, reload } = useLive((signal) => get(`nodes/${quoted(id)}`, {}, signal), [id]);
-  const crumb = { href: "#/now", text: "Now" };
+  const crumb = { href: "#/cluster", text: "Cluster" };
   if (!value) return html`<${Page} title=${id} crumb=${crumb}><${Loading} error=${error} /><//>`;
   const node = /** @type {NodeView & {memory_mib: number, memory_reserved_mib: number, agent_version: string, driver_version?: string, rack?: string}} */ (value);
   const change = async (/** @type {string} */ what, /** @type {object} */ body) => {
@@ -28,12 +28,12 @@ export default function Node({ id, whoami }) {
     run: (reason) => change("cordon", reason ? { reason } : {}),
   });
   const drain = () => askFirst({
-    title: `Empty ${id}?`, danger: true, button: "Drain", reason: "Reason, for other operators",
+    title: `Drain ${id}?`, danger: true, button: "Drain", reason: "Reason, for other operators",
     text: `${node.runs.length ? `${plural(node.runs.length, "run")} may go on for 10 minutes, and then start again elsewhere.` : "It has no runs."} No new runs start here.`,
     run: (reason) => change("drain", reason ? { reason } : {}),
   });
   const device = (/** @type {Device} */ one, /** @type {boolean} */ back) => askFirst({
-    title: `${back ? "Use" : "Withdraw"} GPU ${one.index} of ${id}${back ? " again" : ""}?`, danger: !back, button: back ? "Use it again" : "Withdraw",
+    title: `${back ? "Release" : "Quarantine"} GPU ${one.index} of ${id}?`, danger: !back, button: back ? "Release" : "Quarantine",
     text: back ? "New runs may get it." : "Its runs have to leave, and start again elsewhere.", reason: "Reason, for other operators",
     run: (reason) => change(back ? "release" : "quarantine", { device: String(one.index), ...(reason && { reason }) }),
   });
@@ -48,7 +48,7 @@ export default function Node({ id, whoami }) {
       ${node.rack && html`<div><dt>Rack</dt><dd>${node.rack}</dd></div>`}
       <div><dt>CPU reserved</dt><dd>${number(node.cpu_reserved_milli / 1000)} of ${number(node.cpu_milli / 1000)}</dd></div>
       <div><dt>Memory reserved</dt><dd>${bytes(node.memory_reserved_mib * MIB)} of ${bytes(node.memory_mib * MIB)}</dd></div>
-      ${node.heard_ago_ms !== undefined && html`<div><dt>Heard</dt><dd>${node.heard_ago_ms < 1000 ? "now" : `${duration(node.heard_ago_ms * 1000)} ago`}</dd></div>`}
+      ${node.heard_ago_ms !== undefined && html`<div><dt>Last seen</dt><dd>${node.heard_ago_ms < 1000 ? "now" : `${duration(node.heard_ago_ms * 1000)} ago`}</dd></div>`}
       ${node.driver_version && html`<div><dt>Driver</dt><dd>${node.driver_version}</dd></div>`}
       <div><dt>Agent</dt><dd>${node.agent_version}</dd></div>
     </dl>
@@ -58,11 +58,11 @@ export default function Node({ id, whoami }) {
       <tbody>${node.devices.map((one) => {
         const state = condition(node, one);
         const used = one.memory_used_mib ?? one.memory_allocated_mib;
-        return html`<tr key=${one.id}><td>${one.index}</td><td class="nowrap">${one.model}</td><td><span class=${state === "ill" ? "bad" : state === "idle" ? "warn" : ""}>${state === "away" ? "not in use" : state === "other" ? "used outside the platform" : state}</span></td>
+        return html`<tr key=${one.id}><td>${one.index}</td><td class="nowrap">${one.model}</td><td><span class=${state === "ill" ? "bad" : state === "idle" ? "warn" : ""}>${state === "ill" ? "unhealthy" : state === "away" ? "not in use" : state === "other" ? "used outside the platform" : state}</span></td>
           <td>${one.runs.map((run) => html`<a class="tag" href="#/runs/${run}">${run}</a> `)}${one.share_allocated_milli > 0 && one.share_allocated_milli < 1000 && gpus(one.share_allocated_milli)}</td>
           <td class="meter">${one.utilization_percent === undefined ? html`<span class="muted">not measured</span>` : html`<span>${Math.round(one.utilization_percent)} %</span><${Bar} part=${one.utilization_percent / 100} label="${Math.round(one.utilization_percent)} percent busy" />`}</td>
           <td class="meter"><span>${bytes(used * MIB)}</span><${Bar} part=${used / one.memory_mib} label="${bytes(used * MIB)} of ${bytes(one.memory_mib * MIB)}" /></td>
-          ${admin && html`<td class="right">${one.withheld ? html`<button class="button quiet" onClick=${() => device(one, true)}>Use again</button>` : html`<button class="button quiet" onClick=${() => device(one, false)}>Withdraw</button>`}</td>`}</tr>`;
+          ${admin && html`<td class="right">${one.withheld ? html`<button class="button quiet" onClick=${() => device(one, true)}>Release</button>` : html`<button class="button quiet" onClick=${() => device(one, false)}>Quarantine</button>`}</td>`}</tr>`;
       })}</tbody></table></div></section>
   <//>`;
 }

@@ -17,7 +17,7 @@ import { Why } from "../parts/why.js";
 
 /** @import { MetricLatest, RunView, TrackedRun, Whoami } from "../lib/types.js" */
 
-const TABS = /** @type {const} */ ([["", "Curves"], ["log", "Log"], ["files", "Files"], ["details", "Details"]]);
+const TABS = /** @type {const} */ ([["", "Metrics"], ["log", "Log"], ["files", "Files"], ["details", "Details"]]);
 
 /** @typedef {{run: RunView, metrics?: Record<string, MetricLatest>, progress?: {done: number, total: number}, follows?: boolean}} Followed
  *   `follows`: whether the stream has told what there is */
@@ -125,7 +125,7 @@ function Facts({ run, tracked, progress, waits }) {
     <div><dt>User</dt><dd>${run?.user ?? tracked?.user}${run && html`<span class="muted"> · ${run.tenant}</span>`}</dd></div>
     ${run && html`<div><dt>GPUs</dt><dd>${devices(run, waits)}</dd></div>`}
     ${!live && html`<div><dt>${started ? "Started" : "Submitted"}</dt><dd><${Time} us=${started ?? run?.submitted_us} /></dd></div>`}
-    ${started && html`<div><dt>${ended ? "Took" : "Runs for"}</dt><dd title=${`since ${exactTime(started)}`}>${duration((ended ?? Date.now() * 1000) - started)}</dd></div>`}
+    ${started && html`<div><dt>${ended ? "Duration" : "Running for"}</dt><dd title=${`since ${exactTime(started)}`}>${duration((ended ?? Date.now() * 1000) - started)}</dd></div>`}
     ${live && progress && progress.total > 0 && html`<div><dt>Progress</dt><dd>${Math.floor((100 * progress.done) / progress.total)} %${left > 0 && html`<span class="muted"> · ${duration(left)} left</span>`}</dd></div>`}
     ${run && html`<div><dt>Cost</dt><dd>${money(run.cost_micro, run.currency)}${run.simulated && html`<span class="muted"> · simulated</span>`}</dd></div>`}
     ${run?.element && html`<div><dt>Part of</dt><dd><a href=${link("compare", { array: run.element.array })}>${run.element.array}</a><span class="muted"> · ${run.element.index} of ${run.element.size}</span></dd></div>`}

@@ -34,7 +34,7 @@ export function Details({ run, tracked }) {
       ${Boolean(tracked?.models.length) && html`<section><h2>Models</h2><ul>${tracked?.models.map((model) => html`<li><a href="#/models/${model.name}">${model.name} v${model.version}</a></li>`)}</ul></section>`}
     </div>
     ${run && run.attempts.length > 0 && html`<section><h2>Attempts</h2><div class="scroll"><table>
-      <thead><tr><th>#</th><th>State</th><th>Where</th><th>Started</th><th class="right">Took</th><th>End</th></tr></thead>
+      <thead><tr><th>#</th><th>State</th><th>Where</th><th>Started</th><th class="right">Duration</th><th>End</th></tr></thead>
       <tbody>${[...run.attempts].reverse().map((one) => html`<tr>
         <td>${one.number}</td><td><${Status} state=${one.state} /></td>
         <td>${one.members.map((member) => `${member.node}${member.devices.length ? ` GPU ${member.devices.map((device) => device.index).join(", ")}` : ""}`).join("; ")}</td>

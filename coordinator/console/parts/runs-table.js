@@ -91,7 +91,7 @@ export function RunsTable({ rows, columns, ticked, tick, column, down, dim }) {
       ${columns.map((id) => html`<${Head} key=${id} name=${id.replace(/^\w+\./, "")} id=${id} right ...${head} />`)}
       <${Head} name="User" id="user" ...${head} />
       <${Head} name="GPUs" id="gpus" right ...${head} />
-      <${Head} name="Took" id="duration" right ...${head} />
+      <${Head} name="Duration" id="duration" right ...${head} />
       <${Head} name="Cost" id="costMicro" right ...${head} />
       <${Head} name="Created" id="createdUs" right ...${head} />
     </tr></thead>

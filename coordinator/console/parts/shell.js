@@ -10,10 +10,10 @@ import { Icon, Mark } from "./icons.js";
 
 /** @import { Whoami } from "../lib/types.js" */
 
-const PLACES = [["runs", "Runs"], ["now", "Now"], ["models", "Models"], ["money", "Money"], ["people", "People"]];
+const PLACES = [["runs", "Runs"], ["cluster", "Cluster"], ["models", "Models"], ["costs", "Costs"], ["teams", "Teams"]];
 
-/** After `g`, the first letter of a place leads there. @type {Record<string, string>} */
-const LETTERS = { r: "runs", n: "now", m: "models", c: "money", p: "people" };
+/** Keyboard shortcuts: `g`, then one of these letters (`n` for nodes). @type {Record<string, string>} */
+const LETTERS = { r: "runs", n: "cluster", m: "models", c: "costs", t: "teams" };
 
 /** @param {string} place */
 const keyOf = (place) => Object.keys(LETTERS).find((letter) => LETTERS[letter] === place);

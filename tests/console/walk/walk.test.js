@@ -157,7 +157,7 @@ test("a run is stopped after a question", async () => {
 
 test("a node is kept free, emptied and used again", async () => {
   const { nodes } = await call("GET", "nodes");
-  await open(`#/now/${nodes[0].name}`, "button:text-is('Cordon')");
+  await open(`#/cluster/${nodes[0].name}`, "button:text-is('Cordon')");
   for (const [button, state] of [["Cordon", "cordoned"], ["Drain", "draining"]]) {
     await page.click(`button:text-is('${button}')`);
     await page.click(`dialog >> button:text-is('${button}')`);
@@ -170,8 +170,8 @@ test("a node is kept free, emptied and used again", async () => {
 test("every page is accessible, light and dark, wide and on a phone", async () => {
   const pages = {
     runs: ["#/runs", "table.runs tbody tr"], run: [`#/runs/${runs[0]}`, ".chart canvas"], log: [`#/runs/${job}?tab=log`, ".tab"], files: [`#/runs/${runs[0]}?tab=files`, ".picture img"],
-    details: [`#/runs/${job}?tab=details`, ".pairs"], compare: [`#/compare?runs=${runs.join(",")}`, ".chart canvas"], now: ["#/now", ".facts"],
-    models: ["#/models", "table"], model: [`#/models/${model}`, "table"], money: ["#/money", ".facts"], people: ["#/people", "table.audit"],
+    details: [`#/runs/${job}?tab=details`, ".pairs"], compare: [`#/compare?runs=${runs.join(",")}`, ".chart canvas"], cluster: ["#/cluster", ".facts"],
+    models: ["#/models", "table"], model: [`#/models/${model}`, "table"], costs: ["#/costs", ".facts"], teams: ["#/teams", "table.audit"],
   };
   const found = [];
   for (const theme of ["light", "dark"]) {

@@ -41,7 +41,7 @@ function BudgetLine({ budget }) {
 }
 
 /** @param {{query: URLSearchParams}} props */
-export default function Money({ query }) {
+export default function Costs({ query }) {
   const by = query.get("by") ?? "team";
   const { value: reports, error, stale } = useLive(async (signal) => {
     const { time_zone: zone, offsets } = /** @type {TimeZone} */ (await get("time-zone", {}, signal));
@@ -50,7 +50,7 @@ export default function Money({ query }) {
       .then((all) => ({ zone, names: asked.map((month) => month.name), all: /** @type {CostReport[]} */ (all) }));
   }, [by], { every: 60_000 });
   const { value: budgets } = useLive((signal) => get("budgets", {}, signal), [], { every: 60_000 });
-  if (!reports) return html`<${Page} title="Money"><${Loading} error=${error} /><//>`;
+  if (!reports) return html`<${Page} title="Costs"><${Loading} error=${error} /><//>`;
   const { zone, names, all } = reports;
   const { months: shown, rows } = matrix(names, all);
   const current = /** @type {CostReport} */ (all.at(-1));
@@ -61,7 +61,7 @@ export default function Money({ query }) {
   const sums = shown.map((_, index) => rows.reduce((sum, row) => sum + (row.costs[index] ?? 0), 0));
   const download = () => save(`costs-by-${by}.csv`, spreadsheet([[by, ...shown, "total", "gpu_hours", "runs", "currency"],
     ...rows.map((row) => [row.key, ...row.costs.map((cost) => cost / 1e6), row.total / 1e6, Number((row.gpuUs / 3.6e9).toFixed(3)), row.runs, currency])]));
-  return html`<${Page} title="Money" actions=${rows.length > 0 && html`<button class="button" onClick=${download}><${Icon} name="down" />CSV</button>`}>
+  return html`<${Page} title="Costs" actions=${rows.length > 0 && html`<button class="button" onClick=${download}><${Icon} name="down" />CSV</button>`}>
     <${Problem} error=${error} />
     <dl class="facts results">
       <div><dt>This month</dt><dd>${money(current.total.cost_micro, currency)}</dd></div>
@@ -70,7 +70,7 @@ export default function Money({ query }) {
       <div><dt>Runs</dt><dd>${current.total.runs.toLocaleString()}</dd></div>
     </dl>
     <p class="muted">Months begin at midnight ${zone}.${current.simulated && " Some of these GPUs are simulated."}</p>
-    <section><div class="section-head"><h2>Costs</h2><${Choice} label="Group by" value=${by} options=${GROUPS} choose=${(/** @type {string} */ next) => refine({ by: next })} /></div>
+    <section><div class="section-head"><h2>By month</h2><${Choice} label="Group by" value=${by} options=${GROUPS} choose=${(/** @type {string} */ next) => refine({ by: next })} /></div>
       ${rows.length ? html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows costs"><thead><tr><th scope="col">${GROUPS.find(([key]) => key === by)?.[1] ?? by}</th><th class="share"><span class="unseen">Part of this month</span></th>
           ${shown.map((name) => html`<th scope="col" class="right">${named(name)}</th>`)}<th scope="col" class="right">GPU hours</th><th scope="col" class="right">Runs</th>${shown.length > 1 && html`<th scope="col" class="right">Total</th>`}</tr></thead>
         <tbody>${rows.map((row) => html`<tr key=${row.key}><td>${row.key || html`<span class="muted">without ${by}</span>`}</td>

@@ -1,4 +1,4 @@
-// What happens at this moment: every device, who waits, and what is wrong.
+// The current state of the cluster: alerts, every device, and the queue.
 
 import { Component, html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
@@ -28,14 +28,14 @@ class NodeCells extends Component {
   render() {
     const { node, runs, colours } = /** @type {NodeProps} */ (this.props);
     return html`<li class="node ${node.state}">
-      <a class="cut node-name" href="#/now/${node.name}">${node.name}</a>
+      <a class="cut node-name" href="#/cluster/${node.name}">${node.name}</a>
       <span class="cells">${node.devices.map((device) => {
         const state = condition(node, device);
         const words = described(node, device, runs);
         const tenant = runs.get(device.runs[0] ?? "")?.tenant;
         const colour = tenant === undefined ? "muted" : curveName(colours.get(tenant) ?? 9);
         const level = device.utilization_percent ?? (device.share_allocated_milli ? 100 : 0);
-        return html`<a class="cell ${state}" href=${device.runs[0] ? `#/runs/${device.runs[0]}` : `#/now/${node.name}`} title=${words} aria-label=${words}
+        return html`<a class="cell ${state}" href=${device.runs[0] ? `#/runs/${device.runs[0]}` : `#/cluster/${node.name}`} title=${words} aria-label=${words}
           style=${{ "--whose": `var(--${colour})` }}><i style=${{ height: `${Math.max(state === "busy" ? 12 : 0, level)}%` }}></i></a>`;
       })}${!node.devices.length && html`<span class="muted">no GPUs</span>`}</span></li>`;
   }
@@ -55,7 +55,7 @@ function Devices({ nodes, runs }) {
   }
   return html`
     <ul class="legend">${tenants.filter((tenant) => held.has(tenant)).map((tenant) => html`<li><i style=${{ background: `var(--${curveName(colours.get(tenant) ?? 9)})` }}></i>${tenant} <span class="muted">${gpus(held.get(tenant) ?? 0)}</span></li>`)}
-      ${nodes.some((node) => node.devices.some((device) => condition(node, device) === "other")) && html`<li><i class="other"></i>outside the platform</li>`}<li><i class="free"></i>free</li><li><i class="idle"></i>idle</li><li><i class="ill"></i>ill</li></ul>
+      ${nodes.some((node) => node.devices.some((device) => condition(node, device) === "other")) && html`<li><i class="other"></i>outside the platform</li>`}<li><i class="free"></i>free</li><li><i class="idle"></i>idle</li><li><i class="ill"></i>unhealthy</li></ul>
     ${pools.map((pool) => {
       const members = nodes.filter((node) => node.pool === pool);
       return html`<div key=${pool} class="pool">${pools.length > 1 && html`<h3>${pool} <span class="muted">${plural(members.length, "node")}</span></h3>`}
@@ -64,7 +64,7 @@ function Devices({ nodes, runs }) {
     })}`;
 }
 
-export default function Now() {
+export default function Cluster() {
   const { value, error } = useLive(async (signal) => {
     const [nodes, running, queued, alerts] = await Promise.all([
       get("nodes", {}, signal), get("runs", { state: "running", limit: 1000 }, signal), get("runs", { state: "queued", limit: 50 }, signal),
@@ -72,7 +72,7 @@ export default function Now() {
     ]);
     return { nodes: /** @type {NodeView[]} */ (nodes.nodes), running: /** @type {RunView[]} */ (running.runs), queued, alerts: /** @type {Alert[]} */ (alerts.alerts) };
   }, []);
-  if (!value) return html`<${Page} title="Now"><${Loading} error=${error} /><//>`;
+  if (!value) return html`<${Page} title="Cluster"><${Loading} error=${error} /><//>`;
   const { nodes, running, queued, alerts } = value;
   const devices = nodes.flatMap((node) => node.devices.map((device) => condition(node, device)));
   const count = (/** @type {string} */ state) => devices.filter((each) => each === state).length;
@@ -80,16 +80,16 @@ export default function Now() {
   const idle = running.filter((run) => run.idle);
   const more = [wrong, idle, alerts].reduce((sum, all) => sum + Math.max(0, all.length - MOST_TROUBLES), 0);
   const fact = (/** @type {string} */ name, /** @type {number} */ number, kind = "") => html`<div><dt>${name}</dt><dd class=${number ? kind : "muted"}>${number.toLocaleString()}</dd></div>`;
-  return html`<${Page} title="Now">
+  return html`<${Page} title="Cluster">
     <${Problem} error=${error} />
     <dl class="facts results">
-      ${fact("GPUs in use", count("busy") + count("idle"))}${fact("Free", count("free"))}${fact("Idle, yet paid for", count("idle"), "warn")}
-      ${fact("Ill", count("ill"), "bad")}${fact("Runs", running.length)}${fact("Waiting", queued.runs.length)}
+      ${fact("GPUs in use", count("busy") + count("idle"))}${fact("Free", count("free"))}${fact("Allocated but idle", count("idle"), "warn")}
+      ${fact("Unhealthy", count("ill"), "bad")}${fact("Running", running.length)}${fact("Queued", queued.runs.length)}
     </dl>
-    ${wrong.length + idle.length + alerts.length > 0 && html`<section><h2>What is wrong</h2><ul class="troubles">
-      ${wrong.slice(0, MOST_TROUBLES).map((one) => html`<li><span class=${one.grave ? "bad" : "warn"}><${Icon} name="alert" /></span><a href="#/now/${one.node}">${one.node}</a><span class="grow">${one.what}</span>${one.sinceUs && html`<${Time} us=${one.sinceUs} />`}</li>`)}
+    ${wrong.length + idle.length + alerts.length > 0 && html`<section><h2>Alerts</h2><ul class="troubles">
+      ${wrong.slice(0, MOST_TROUBLES).map((one) => html`<li><span class=${one.grave ? "bad" : "warn"}><${Icon} name="alert" /></span><a href="#/cluster/${one.node}">${one.node}</a><span class="grow">${one.what}</span>${one.sinceUs && html`<${Time} us=${one.sinceUs} />`}</li>`)}
       ${alerts.slice(0, MOST_TROUBLES).map((alert) => html`<li><span class="warn"><${Icon} name="alert" /></span>${alert.kind === "schedule" ? html`<span>${alert.owner}</span>` : html`<a href="#/models/${alert.subject}">${alert.subject}</a>`}<span class="grow">${alert.message}</span></li>`)}
-      ${idle.slice(0, MOST_TROUBLES).map((run) => html`<li><span class="warn"><${Icon} name="alert" /></span><a href="#/runs/${run.id}">${run.id}</a><span class="grow">${run.user} holds GPUs that do nothing</span><${Time} us=${run.idle?.since_us} /></li>`)}
+      ${idle.slice(0, MOST_TROUBLES).map((run) => html`<li><span class="warn"><${Icon} name="alert" /></span><a href="#/runs/${run.id}">${run.id}</a><span class="grow">${run.user} holds idle GPUs</span><${Time} us=${run.idle?.since_us} /></li>`)}
       ${more > 0 && html`<li class="muted">and ${more} more</li>`}
     </ul></section>`}
     <section><h2>Devices</h2>${nodes.length

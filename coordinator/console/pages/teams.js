@@ -27,7 +27,7 @@ function tree(all) {
 /** @param {{tenants: Tenant[]}} props */
 function Tenants({ tenants }) {
   return html`<div class="scroll"><table class="rows"><thead><tr><th scope="col">Team</th><th scope="col">Pool</th><th scope="col" class="right">In use</th><th scope="col" class="right">Quota</th><th class="share"><span class="unseen">Part of the quota in use</span></th>
-      <th scope="col" class="right">Borrows</th><th scope="col" class="right">Lends</th><th scope="col" class="right">Waits for</th><th scope="col" class="right">Live runs</th></tr></thead>
+      <th scope="col" class="right">Borrowed</th><th scope="col" class="right">Lent</th><th scope="col" class="right">Queued</th><th scope="col" class="right">Active runs</th></tr></thead>
     <tbody>${tree(tenants).flatMap(([tenant, depth]) => (tenant.quotas.length ? tenant.quotas : [undefined]).map((/** @type {Quota | undefined} */ quota, index) => {
       const amount = (/** @type {number | undefined} */ milli) => (milli ? gpus(milli) : html`<span class="muted">–</span>`);
       return html`<tr key=${`${tenant.name} ${quota?.pool} ${quota?.model}`}><td style=${{ paddingLeft: `${depth * 18}px` }}>${!index && html`<b>${tenant.name}</b>`}</td>
@@ -102,7 +102,7 @@ function Audit({ query }) {
         refine({ changes: next || undefined });
       }} /><div class="actions wrap">${field("who", "Who, as ana@nlp", who)}${field("what", "What, as run-17", what)}</div></div>
     <${Problem} error=${error} />
-    ${entries.length > 0 && html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows audit"><thead><tr><th scope="col">When</th><th scope="col">Who</th><th scope="col">Did</th><th scope="col">To</th><th scope="col">Details</th></tr></thead>
+    ${entries.length > 0 && html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows audit"><thead><tr><th scope="col">Time</th><th scope="col">User</th><th scope="col">Action</th><th scope="col">Target</th><th scope="col">Details</th></tr></thead>
       <tbody>${entries.map((one) => html`<tr key=${one.sequence}><td><${Time} us=${one.at_us} /></td><td class="nowrap">${one.actor.replace(/^user:/, "")}</td><td class="nowrap">${one.action}</td><td class="nowrap"><${Subject} subject=${one.subject} /></td>
         <td class="muted detail" title=${one.detail}>${brief(one.detail)}</td></tr>`)}</tbody></table></div>`}
     ${value && !entries.length && html`<p class="muted">No entries.</p>`}
@@ -111,15 +111,15 @@ function Audit({ query }) {
 }
 
 /** @param {{query: URLSearchParams}} props */
-export default function People({ query }) {
+export default function Teams({ query }) {
   const { value, error, reload } = useLive(async (signal) => {
     const [{ tenants }, { approvals }, { deployments }] = await Promise.all([get("tenants", {}, signal), get("approvals", {}, signal), get("deployments", {}, signal)]);
     return { tenants: /** @type {Tenant[]} */ (tenants), approvals: /** @type {Approval[]} */ (approvals), releases: releasesOf(deployments) };
   }, [], { every: 10_000 });
-  return html`<${Page} title="People">
+  return html`<${Page} title="Teams">
     <${Problem} error=${error} />
     ${Boolean(value?.approvals.length) && html`<section class="first"><h2>Approvals</h2><${Approvals} approvals=${value?.approvals.slice(0, 10)} releases=${value?.releases} then=${reload} /></section>`}
-    <section class="first"><h2>Teams</h2>${value && (value.tenants.length ? html`<${Tenants} tenants=${value.tenants} />` : html`<${Empty} small title="No teams" command="platform tenants create nlp" />`)}
+    <section class="first"><h2>Quotas</h2>${value && (value.tenants.length ? html`<${Tenants} tenants=${value.tenants} />` : html`<${Empty} small title="No teams" command="platform tenants create nlp" />`)}
       ${value && html`<p class="invite"><span class="muted">Bring in somebody:</span> <${Command}>platform invite<//></p>`}</section>
     <section><${Audit} query=${query} /></section>
   <//>`;
