@@ -7,9 +7,15 @@
 /// does not know.
 pub const FEATURE_LEVEL: u32 = 14;
 
+mod accounts;
+mod actors;
+mod amounts;
 mod audit;
+mod calendar;
+mod decisions;
 mod events;
 mod finance;
+mod ids;
 pub mod journal;
 mod launch;
 mod runs;
@@ -17,13 +23,21 @@ mod schedules;
 mod serving;
 mod steps;
 mod warning;
+mod zones;
 
+pub use accounts::*;
+pub use actors::*;
+pub use amounts::*;
 pub use audit::AuditEntry;
+pub use calendar::*;
+pub use decisions::*;
 pub use events::{CalendarEntry, CalendarKind, Repeat};
 pub use finance::{FinancePolicy, SharedCost};
+pub use ids::*;
 pub use launch::{LaunchOptions, check_function_name};
 pub use runs::RunPolicy;
 pub use schedules::{CronTrigger, DataTrigger, Missed, Overlap, Triggers};
 pub use serving::{ANY_FRAMEWORK, ServingPolicy};
 pub use steps::{DataSource, StepOptions};
 pub use warning::{Warning, WarningSignal};
+pub use zones::*;

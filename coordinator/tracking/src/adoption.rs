@@ -3,8 +3,8 @@
 use crate::database::column;
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use coordinator_core::model::without_tenant;
 use futures::TryStreamExt as _;
+use platform_spec::without_tenant;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Tracked runs that a script has opened: no nested ones, and none copied from another tracking server.

@@ -7,7 +7,7 @@
 use crate::database::{Transaction, Value, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use coordinator_core::model::{AuditEntry, OutboxRecord};
+use platform_spec::{AuditEntry, OutboxRecord};
 use sqlx::AssertSqlSafe;
 
 /// Entries that one statement stores, the most first: there is one for each command, and the way of a statement to

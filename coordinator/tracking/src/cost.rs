@@ -3,7 +3,7 @@
 //! Pure. Rows of the store and rows that only the replicated state knows (allocations still open,
 //! records not exported yet) are folded by the same code, so that a report is one number, not two.
 
-use coordinator_core::model::{LedgerRow, Zone, gpu_milli_us};
+use platform_spec::{LedgerRow, Zone, gpu_milli_us};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a cost report groups by.

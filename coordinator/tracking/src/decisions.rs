@@ -3,7 +3,7 @@
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use coordinator_core::model::{Decision, OutboxRecord, RunId, TenantName, Verdict};
+use platform_spec::{Decision, OutboxRecord, RunId, TenantName, Verdict};
 
 /// How long a decision is kept: the period of a bill, within which people ask why. At a grant each
 /// second, some ten million rows of half a kilobyte at most.

@@ -9,10 +9,10 @@ use crate::gaps;
 use crate::off_platform;
 use crate::store::Tracking;
 use crate::traffic;
-use coordinator_core::model::{
+use futures::TryStreamExt;
+use platform_spec::{
     DeviceId, LedgerRow, NodeName, OutboxBody, OutboxRecord, PoolName, RunId, TenantName, UserName,
 };
-use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 

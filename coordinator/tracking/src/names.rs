@@ -59,7 +59,7 @@ pub(crate) fn check_key(kind: &str, key: &str) -> Result<(), String> {
 
 /// Checks the name of a model.
 pub(crate) fn check_model(name: &str) -> Result<(), String> {
-    if coordinator_core::model::is_name(name) {
+    if platform_spec::is_name(name) {
         Ok(())
     } else {
         Err(format!(

@@ -3,7 +3,7 @@
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use coordinator_core::model::OffPlatformRow;
+use platform_spec::OffPlatformRow;
 
 /// How long a row is kept.
 const KEPT_US: u64 = 2 * 366 * 24 * 3_600 * 1_000_000;

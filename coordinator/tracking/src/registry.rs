@@ -146,7 +146,7 @@ impl Tracking {
         };
         let (owner, last_known) = self.last_version(&new.model).await?;
         let is_others = !owner.is_empty() && owner != new.author.tenant;
-        if is_others || !coordinator_core::model::is_name(&new.model) {
+        if is_others || !platform_spec::is_name(&new.model) {
             return Ok(None);
         }
         numbering(Registration {

@@ -8,8 +8,8 @@ use crate::names::is_tracked_run;
 use crate::views::{Appended, Author, Past, Registration};
 use crate::writer::{Append, Write, Writer};
 use bytes::Bytes;
-use coordinator_core::model::OutboxRecord;
 use futures::future::BoxFuture;
+use platform_spec::OutboxRecord;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
@@ -166,7 +166,7 @@ impl Tracking {
                 run.chars().take(80).collect::<String>()
             )));
         }
-        if !coordinator_core::model::is_name(writer) {
+        if !platform_spec::is_name(writer) {
             return Err(TrackingError::Invalid(format!(
                 "writer {:?} is not valid: allowed are 1 to 63 lower-case letters, digits, '-', '_' or '.'",
                 writer.chars().take(80).collect::<String>()

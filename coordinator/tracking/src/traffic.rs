@@ -3,7 +3,7 @@
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use coordinator_core::model::{ModelName, OutboxRecord, TrafficRow};
+use platform_spec::{ModelName, OutboxRecord, TrafficRow};
 
 /// How long a row is kept: a row a minute for each version, some 130,000 of each.
 const KEPT_US: u64 = 92 * 24 * 3_600 * 1_000_000;

@@ -12,7 +12,7 @@ use crate::export;
 use crate::journal::{Body, Record};
 use crate::names::is_tracked_run;
 use crate::views::{Appended, Author, Past};
-use coordinator_core::model::OutboxRecord;
+use platform_spec::OutboxRecord;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};

@@ -11,6 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Crates without I/O, a clock or randomness, with all that each may depend on.
 const PURE: &[(&str, &[&str])] = &[
     (
+        "spec",
+        &["blake3", "schemars", "serde", "serde_json", "thiserror"],
+    ),
+    (
         "coordinator/core",
         &[
             "blake3",
@@ -76,7 +80,7 @@ const DIRECTIONS: &[(&str, &str, &[&str])] = &[
     (
         "coordinator-tracking",
         "coordinator/tracking",
-        &["coordinator-core", "platform-spec"],
+        &["platform-spec"],
     ),
     (
         "coordinator-simulation",

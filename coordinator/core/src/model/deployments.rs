@@ -359,27 +359,6 @@ impl ReleaseSpec {
     }
 }
 
-/// What gateways have told of the requests for one version within some time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TrafficRow {
-    /// Model.
-    pub model: ModelName,
-    /// Its version.
-    pub version: u64,
-    /// From then on.
-    pub from_us: u64,
-    /// Before then.
-    pub until_us: u64,
-    /// Answered.
-    pub requests: u64,
-    /// Of those that failed by the model's fault.
-    pub errors: u64,
-    /// Half of them took no longer.
-    pub p50_us: u64,
-    /// 99 % of them took no longer.
-    pub p99_us: u64,
-}
-
 /// A second person's word on a release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Approval {

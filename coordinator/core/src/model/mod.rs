@@ -2,16 +2,11 @@
 //!
 //! Plain values with their grammar. No behaviour that needs to know more than one of them.
 
-mod accounts;
-mod actors;
 mod age_bound;
 mod agents;
-mod amounts;
 mod arrays;
 mod budgets;
-mod calendar;
 mod cluster;
-mod decisions;
 mod dependencies;
 mod deployments;
 mod disconnects;
@@ -20,7 +15,6 @@ mod exceptions;
 mod finance;
 mod health;
 mod idleness;
-mod ids;
 mod levels;
 mod meters;
 mod nodes;
@@ -41,18 +35,12 @@ mod sign_on;
 mod tenancy;
 mod tenants;
 mod workloads;
-mod zones;
 
-pub use accounts::*;
-pub use actors::*;
 pub use age_bound::*;
 pub use agents::*;
-pub use amounts::*;
 pub use arrays::*;
 pub use budgets::*;
-pub use calendar::*;
 pub use cluster::*;
-pub use decisions::*;
 pub use dependencies::*;
 pub use deployments::*;
 pub use disconnects::*;
@@ -61,7 +49,6 @@ pub use exceptions::*;
 pub use finance::*;
 pub use health::*;
 pub use idleness::*;
-pub use ids::*;
 pub use levels::*;
 pub use meters::*;
 pub use nodes::*;
@@ -82,11 +69,5 @@ pub use sign_on::*;
 pub use tenancy::*;
 pub use tenants::*;
 pub use workloads::*;
-pub use zones::*;
 
-pub use platform_spec::{
-    ANY_FRAMEWORK, AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed,
-    Overlap, RunPolicy, ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
-};
-pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
-pub use platform_spec::{FinancePolicy, SharedCost};
+pub use platform_spec::*;

@@ -1,7 +1,7 @@
 //! Reads of the audit: every entry once, in pages, and by whom, what, to what and when.
 
 use crate::place::{Place, on_each_database};
-use coordinator_core::model::{AuditEntry, OutboxBody, OutboxRecord};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::{AuditFilter, Tracking};
 
 on_each_database!(

@@ -2,7 +2,7 @@
 
 use crate::audit::audit_after;
 use crate::place::{Place, on_each_database};
-use coordinator_core::model::{
+use platform_spec::{
     AuditEntry, LedgerRow, NodeName, OutboxBody, OutboxRecord, PoolName, RunId, TenantName,
     UserName,
 };

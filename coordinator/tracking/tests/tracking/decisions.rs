@@ -1,7 +1,7 @@
 //! Decisions in the books: once each, by run, and gone after a month.
 
 use crate::place::{Place, on_each_database};
-use coordinator_core::model::{Decision, OutboxBody, OutboxRecord, RunId, TenantName, Verdict};
+use platform_spec::{Decision, OutboxBody, OutboxRecord, RunId, TenantName, Verdict};
 
 on_each_database!(
     decisions_are_read_by_run_by_whom_it_displaced_and_by_tenant,

@@ -3,7 +3,7 @@
 
 use crate::place::{Place, on_each_database};
 use crate::{append, numbered, points_line};
-use coordinator_core::model::{AuditEntry, OutboxBody, OutboxRecord};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::{AuditFilter, Database, Tracking, TrackingError};
 use platform_e2e::{Answer, Load, Postgres, small_disk};
 use std::io::Write as _;

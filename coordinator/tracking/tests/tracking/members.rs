@@ -5,7 +5,7 @@ use crate::audit::audit_after;
 use crate::place::Place;
 use crate::{ana, points_line, steps};
 use bytes::Bytes;
-use coordinator_core::model::{AuditEntry, OutboxBody, OutboxRecord};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::{Database, Tracking, TrackingError};
 use proptest::prelude::*;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,7 @@
 //! What devices did beside the platform, in the books: each count once, however often it is told.
 
 use crate::place::{Place, on_each_database};
-use coordinator_core::model::{NodeName, OffPlatformRow, OutboxBody, OutboxRecord};
+use platform_spec::{NodeName, OffPlatformRow, OutboxBody, OutboxRecord};
 
 on_each_database!(off_platform_use_is_counted_once_by_hour_and_forgotten_after_two_years);
 

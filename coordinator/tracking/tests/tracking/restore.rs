@@ -4,7 +4,7 @@ use crate::audit::audit_after;
 use crate::place::Place;
 use crate::{ana, append, found, newest, points_line, steps};
 use bytes::Bytes;
-use coordinator_core::model::{AuditEntry, OutboxBody, OutboxRecord};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::TrackingError;
 use sqlx::AssertSqlSafe;
 

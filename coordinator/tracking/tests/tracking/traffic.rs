@@ -1,7 +1,7 @@
 //! What served models were asked, in the books: once each, by model and time, and gone after a quarter.
 
 use crate::place::{Place, on_each_database};
-use coordinator_core::model::{ModelName, OutboxBody, OutboxRecord, TrafficRow};
+use platform_spec::{ModelName, OutboxBody, OutboxRecord, TrafficRow};
 
 on_each_database!(traffic_is_read_by_model_and_time_and_forgotten_after_a_quarter);
 

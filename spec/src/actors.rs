@@ -1,5 +1,5 @@
 //! How the log, the audit and what they leave behind name a user: `user:ana@nlp`, for users of two tenants may have one
-//! name. Until [`ACTORS_LEVEL`](super::ACTORS_LEVEL) it was `user:ana`, and what was written then stays.
+//! name. Until the feature level `ACTORS_LEVEL` it was `user:ana`, and what was written then stays.
 
 use super::{TenantName, UserName};
 

@@ -1,7 +1,7 @@
 //! What leaves the replicated state for the books: ledger rows and audit entries, in an outbox.
 
 use super::{
-    AuditEntry, Decision, DeviceId, NodeName, PoolName, RunId, TenantName, TrafficRow, UserName,
+    AuditEntry, Decision, DeviceId, ModelName, NodeName, PoolName, RunId, TenantName, UserName,
     cost_micro, gpu_milli_us,
 };
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,27 @@ pub enum OutboxBody {
     Traffic(TrafficRow),
     /// Devices were used beside the platform.
     OffPlatform(OffPlatformRow),
+}
+
+/// What gateways have told of the requests for one version within some time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficRow {
+    /// Model.
+    pub model: ModelName,
+    /// Its version.
+    pub version: u64,
+    /// From then on.
+    pub from_us: u64,
+    /// Before then.
+    pub until_us: u64,
+    /// Answered.
+    pub requests: u64,
+    /// Of those that failed by the model's fault.
+    pub errors: u64,
+    /// Half of them took no longer.
+    pub p50_us: u64,
+    /// 99 % of them took no longer.
+    pub p99_us: u64,
 }
 
 /// How long one user's processes that are no run of the platform held a node's devices within an hour, as far as its
