@@ -1,69 +1,8 @@
-//! The one binary: parses the command line, dispatches, exits. No runtime starts before a command needs one, so that
-//! `--version` and completion cost nothing.
-
-mod args;
-mod client;
-mod commands;
-mod completion;
-mod config;
-mod declared;
-mod detect;
-mod dispatch;
-mod failure;
-mod friction;
-mod global;
-#[cfg(test)]
-mod hints;
-mod output;
-mod pack;
-mod parse;
-mod priorities;
-#[cfg(test)]
-mod snapshots;
-mod templates;
-mod terminal;
-mod time_zone;
-
-use args::{Cli, Command};
-use clap::{CommandFactory, Parser};
-use output::{Colour, Printer};
-use std::process::ExitCode;
+//! The entry point of `platform`. The library of this crate does the work.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> ExitCode {
-    let arguments = match commands::settings::expand(std::env::args_os().collect()) {
-        Ok(arguments) => arguments,
-        Err(failure) => {
-            Printer::new(false, false, Colour::Auto).failure(&failure);
-            return ExitCode::from(failure.exit);
-        }
-    };
-    let note = |cause| friction::note(friction::command_name(&Cli::command(), &arguments), cause);
-    let cli = Cli::try_parse_from(&arguments).unwrap_or_else(|error| {
-        if let Some(cause) = friction::cause_of_usage(error.kind()) {
-            note(cause);
-        }
-        error.exit()
-    });
-    let global = &cli.global;
-    let printer = Printer::new(global.json, global.quiet, global.color);
-    // The end of a service is no friction of a user.
-    let counts = !matches!(
-        cli.command,
-        Command::Up(_) | Command::Service(_) | Command::Launcher(_) | Command::CheckSettings(_)
-    );
-    let code =
-        dispatch::dispatch(&printer, cli.global.clone(), cli.command).unwrap_or_else(|failure| {
-            printer.failure(&failure);
-            if counts {
-                note(friction::cause_of(&failure));
-            }
-            failure.exit
-        });
-    if counts {
-        friction::send();
-    }
-    ExitCode::from(code)
+fn main() -> std::process::ExitCode {
+    platform::main()
 }

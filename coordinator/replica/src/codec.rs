@@ -104,7 +104,7 @@ pub fn write_snapshot(
     writer.write_all(&[SNAPSHOT_VERSION])?;
     writer.write_all(&length.to_le_bytes())?;
     writer.write_all(&metadata)?;
-    rmp_serde::encode::write_named(&mut writer, state).map_err(|source| CodecError::Encode {
+    state.write(&mut writer).map_err(|source| CodecError::Encode {
         what: "snapshot",
         source,
     })?;

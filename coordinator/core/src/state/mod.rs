@@ -489,18 +489,29 @@ impl State {
     pub fn digest(&self) -> [u8; 32] {
         // Gathered first: the encoder writes a few bytes at a time, for each of which the hasher has a price.
         let mut gathered = std::io::BufWriter::with_capacity(64 * 1024, blake3::Hasher::new());
-        rmp_serde::encode::write_named(&mut gathered, self)
+        self.write(&mut gathered)
             .expect("a state of maps, numbers and text always encodes");
         let hasher = gathered.into_inner().expect("a hasher takes everything");
         *hasher.finalize().as_bytes()
     }
 
-    /// Reads one that was written as `MessagePack`. By a pointer: for each kind of reader all of this would be compiled
-    /// anew.
+    /// Writes the state as `MessagePack` with named fields. The writer is a trait object so that the serde code, which is
+    /// large, is compiled once and not for each caller's writer type.
     ///
     /// # Errors
     ///
-    /// It is none, or ends too soon.
+    /// The writer failed.
+    #[inline(never)]
+    pub fn write(&self, writer: &mut dyn std::io::Write) -> Result<(), rmp_serde::encode::Error> {
+        rmp_serde::encode::write_named(writer, self)
+    }
+
+    /// Reads what [`State::write`] wrote.
+    ///
+    /// # Errors
+    ///
+    /// The input is not a state, or is truncated.
+    #[inline(never)]
     pub fn read(reader: &mut dyn std::io::Read) -> Result<Self, rmp_serde::decode::Error> {
         rmp_serde::from_read(reader)
     }
