@@ -76,6 +76,7 @@ export default function Cluster() {
   const { nodes, running, queued, alerts } = value;
   const devices = nodes.flatMap((node) => node.devices.map((device) => condition(node, device)));
   const count = (/** @type {string} */ state) => devices.filter((each) => each === state).length;
+  const simulated = nodes.filter((node) => node.simulated).flatMap((node) => node.devices).length;
   const wrong = troubles(nodes);
   const idle = running.filter((run) => run.idle);
   const more = [wrong, idle, alerts].reduce((sum, all) => sum + Math.max(0, all.length - MOST_TROUBLES), 0);
@@ -92,7 +93,7 @@ export default function Cluster() {
       ${idle.slice(0, MOST_TROUBLES).map((run) => html`<li><span class="warn"><${Icon} name="alert" /></span><a href="#/runs/${run.id}">${run.id}</a><span class="grow">${run.user} holds idle GPUs</span><${Time} us=${run.idle?.since_us} /></li>`)}
       ${more > 0 && html`<li class="muted">and ${more} more</li>`}
     </ul></section>`}
-    <section><h2>Devices</h2>${nodes.length
+    <section><div class="section-head"><h2>Devices</h2>${simulated > 0 && html`<span class="muted">${plural(simulated, "simulated GPU")}</span>`}</div>${nodes.length
       ? html`<${Devices} nodes=${nodes} runs=${running} />`
       : html`<${Empty} small title="No nodes yet" command="platform cluster token --role agent --node gpu-1">Each machine with an agent appears here.<//>`}</section>
     <section><h2>Queue</h2><${Queue} runs=${queued.runs} more=${Boolean(queued.next)} /></section>
