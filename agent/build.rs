@@ -5,18 +5,12 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const PACKAGES: &[&str] = &["engineersofai_platform"];
+const PACKAGE: &str = "engineersofai_platform";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let sdk = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../sdk/python");
     let mut files = Vec::new();
-    for package in PACKAGES {
-        for root in [sdk.join(package), sdk.join("src").join(package)] {
-            if root.is_dir() {
-                collect(&root, Path::new(package), &mut files)?;
-            }
-        }
-    }
+    collect(&sdk.join(PACKAGE), Path::new(PACKAGE), &mut files)?;
     files.sort();
     let mut code = String::from("pub(super) const FILES: &[(&str, &[u8])] = &[\n");
     for (name, path) in &files {
@@ -27,7 +21,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?).join("sdk_files.rs");
     fs::write(out, code)?;
     println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:rerun-if-changed={}", sdk.display());
     Ok(())
 }
 
@@ -36,8 +29,6 @@ fn collect(
     name: &Path,
     files: &mut Vec<(String, PathBuf)>,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    // A folder's own time changes when a file is added or removed.
-    println!("cargo:rerun-if-changed={}", folder.display());
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let path = entry.path();
@@ -50,6 +41,8 @@ fn collect(
             .extension()
             .is_some_and(|ending| ending == "py" || ending == "typed")
         {
+            // Files only: Cargo scans a watched folder recursively, so Python's caches would cause a rebuild. A new module
+            // is embedded when the file that imports it changes; a test in `cache::sdk` notices one that is missing.
             println!("cargo:rerun-if-changed={}", path.display());
             files.push((name.display().to_string(), path));
         }

@@ -1,15 +1,15 @@
-"""The end of what scripts/test prints: what was skipped, one count over all steps, and each failed test with its cause.
+"""Prints the summary of scripts/test: each skip, one count over all steps, and each failed test with its cause.
 
-Usage: test_summary.py FOLDER_OF_LOGS [FAILED_STEP...]
-
-Failures come last, because a CI service often keeps only the end of a log.
+Failures come last, because a CI service often keeps only the end of a log. Exits with 1 if anything failed or no test ran.
 """
 
 from __future__ import annotations
 
+import argparse
 import re
 import sys
 from collections import Counter
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 # The closing lines of cargo, pytest and tests/released.
@@ -18,18 +18,29 @@ CLOSING_LINES = (
     r"^=*\s*((?:\d+ \w+, )*\d+ (?:passed|failed|skipped|error)[^=\n]*) in [\d.]+s",
     r"^\d+ passed, \d+ failed$",
 )
-OUTCOMES = {"passed": "passed", "failed": "failed", "error": "failed", "skipped": "skipped", "ignored": "skipped"}
+OUTCOMES = {"passed": "passed", "failed": "failed", "error": "failed"}
 CAUSE_LINES = 6
 LINE_WIDTH = 240
 
 
+def skips(log: str) -> list[str]:
+    """What was skipped, as `NAME (REASON)`."""
+    ignored = re.findall(r"^test (\S+) \.\.\. ignored(?:, (.*))?$", log, re.M)
+    named: list[str] = re.findall(r"^skipped: (.*)$", log, re.M)
+    # A skipped test may report the same missing precondition twice.
+    return list(dict.fromkeys(named)) + [f"ignored test {test} ({reason or 'no reason'})" for test, reason in ignored]
+
+
 def count(log: str) -> Counter[str]:
-    """How many tests passed, failed and were skipped."""
+    """How many tests passed and failed."""
     counts: Counter[str] = Counter()
     for pattern in CLOSING_LINES:
         for line in re.findall(pattern, log, re.M):
             for number, word in re.findall(rf"(\d+) ({'|'.join(OUTCOMES)})", line):
                 counts[OUTCOMES[word]] += int(number)
+    # Rust's test harness cannot skip at run time: it counts a test that returns early as passed.
+    if re.search(CLOSING_LINES[0], log, re.M):
+        counts["passed"] -= len({skip.split()[1] for skip in skips(log) if skip.startswith("test ")})
     return counts
 
 
@@ -38,11 +49,14 @@ def cause(log: str, test: str) -> list[str]:
     output = log.partition(f"\n---- {test} stdout ----\n")[2]
     output = re.split(r"^(?:---- \S+ stdout ----|failures:)$", output, maxsplit=1, flags=re.M)[0]
     panic = re.search(r"panicked (at .*?)(?:^stack backtrace:|^note: run with|\Z)", output, re.M | re.S)
-    lines = (panic[1] if panic else output).strip().splitlines()
-    return [f"    {line[:LINE_WIDTH]}" for line in lines[:CAUSE_LINES]]
+    return indented((panic[1] if panic else output).strip().splitlines()[:CAUSE_LINES])
 
 
-def failures(log: str) -> list[str]:
+def indented(lines: list[str]) -> list[str]:
+    return [f"    {line[:LINE_WIDTH]}" for line in lines]
+
+
+def failed_tests(log: str) -> list[str]:
     """The tests that failed under cargo and pytest, as lines to print."""
     lines = [line[:LINE_WIDTH] for line in re.findall(r"^(?:FAILED|ERROR) \S+\.py\b.*$", log, re.M)]
     listed = re.findall(r"^failures:\n((?:    \S+\n)+)", log, re.M)
@@ -52,19 +66,46 @@ def failures(log: str) -> list[str]:
     return lines + re.findall(r"^ +(process didn't exit successfully: .*\(signal: .*)$", log, re.M)
 
 
-def summary(logs: list[str], failed_steps: list[str]) -> list[str]:
-    """All lines to print. A step that fails without a count of its own counts as one failed test."""
-    counts = sum(map(count, logs), Counter[str]())
-    skipped = sorted({line for log in logs for line in re.findall(r"^skipped: .*$", log, re.M)})
-    failed = counts["failed"] or len(failed_steps)
-    return [
-        *skipped,
-        f"{counts['passed']} passed, {failed} failed, {counts['skipped'] + len(skipped)} skipped",
-        *(f"failed: {step}" for step in failed_steps),
-        *(line for log in logs for line in failures(log)),
-    ]
+def failed_step(log: str) -> list[str]:
+    """If the step failed: its name, then its failed tests or else its last lines. An unfinished step has failed."""
+    *output, last = log.strip().splitlines() or [""]
+    if re.fullmatch(r"== .*: (ok|skipped), \d+ s", last):
+        return []
+    closing = re.fullmatch(r"== (.*): FAILED, \d+ s", last)
+    name = closing[1] if closing else "a step that did not finish"
+    return [f"failed: {name}", *(failed_tests(log) or indented(output[-CAUSE_LINES:]))]
+
+
+def summary(logs: list[str], allowed: list[str] | None) -> tuple[list[str], bool]:
+    """The lines to print, and whether the run passed. `allowed` has patterns of skips; None allows all."""
+    skipped = sorted(skip for log in logs for skip in skips(log))
+    passed = sum(count(log)["passed"] for log in logs)
+    # A step that fails without a count of its own counts as one failed test.
+    failed = sum(count(log)["failed"] or bool(failed_step(log)) for log in logs)
+    problems = [line for log in logs for line in failed_step(log)]
+    if allowed is not None:
+        unexpected = [skip for skip in skipped if not any(fnmatchcase(skip, pattern) for pattern in allowed)]
+        problems += [f"failed: this skip is not allowed in CI: {skip}" for skip in unexpected]
+    if not (passed or failed or problems):
+        problems.append("failed: no test ran")
+    counts = f"{passed} passed, {failed} failed, {len(skipped)} skipped"
+    return [*(f"skipped: {skip}" for skip in skipped), counts, *problems], not (failed or problems)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("logs", type=Path, help="folder with one .log file for each step")
+    parser.add_argument("--allowed-skips", type=Path, help="fail on skips that match no pattern of this file")
+    arguments = parser.parse_args()
+    allowed = None
+    if arguments.allowed_skips:
+        lines = map(str.strip, arguments.allowed_skips.read_text().splitlines())
+        allowed = [line for line in lines if line and not line.startswith("#")]
+    logs = [log.read_text(errors="replace") for log in sorted(arguments.logs.glob("*.log"))]
+    report, passed = summary(logs, allowed)
+    print("\n".join(report))
+    return 0 if passed else 1
 
 
 if __name__ == "__main__":
-    texts = [log.read_text(errors="replace") for log in sorted(Path(sys.argv[1]).iterdir())]
-    print("\n".join(summary(texts, sys.argv[2:])))
+    sys.exit(main())

@@ -75,6 +75,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_module_of_the_sdk_is_embedded() {
+        let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sdk/python");
+        let mut paths = vec![sdk.join("engineersofai_platform")];
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                let entries = fs::read_dir(path).unwrap();
+                paths.extend(entries.map(|entry| entry.unwrap().path()));
+            } else if path.extension().is_some_and(|ending| ending == "py") {
+                assert!(
+                    files().iter().any(|(name, _)| sdk.join(name) == path),
+                    "{} is new; embed it with: touch agent/build.rs",
+                    path.display()
+                );
+            }
+        }
+    }
+
+    #[test]
     fn what_a_power_cut_has_emptied_is_unpacked_anew() {
         let folder = tempfile::tempdir().unwrap();
         let sdk = unpack(folder.path()).unwrap();

@@ -1,7 +1,11 @@
 //! The rules of the house, held by reading it: purity, import directions, words, habits of files.
 
+#[path = "house/features.rs"]
+mod features;
 #[path = "house/links.rs"]
 mod links;
+#[path = "house/test_summary.rs"]
+mod test_summary;
 
 use platform_house::{
     assert_none, camel_parts, circles, code, dependencies, files, files_in, imports, text, words,

@@ -1,9 +1,8 @@
-//! A thousand clusters without a violation, every planted defect found, and equal seeds with equal traces.
+//! Simulated clusters without a violation, every planted defect found, and equal seeds with equal traces.
 
 use platform_simulator::{Defect, simulate, simulate_all};
 use std::collections::BTreeSet;
 
-const SEEDS: u64 = 1_000;
 /// Within so many seeds each defect is found.
 const SEEDS_FOR_A_DEFECT: u64 = 100;
 /// What can be judged without the tracking store: the points of metrics (I8) are its own.
@@ -12,10 +11,20 @@ const JUDGED: [&str; 12] = [
 ];
 
 #[test]
+fn fifty_seeds_keep_every_invariant() {
+    assert_invariants_hold(50);
+}
+
+#[test]
+#[ignore = "long tier"]
 fn a_thousand_seeds_keep_every_invariant() {
-    let outcomes = simulate_all(1..SEEDS + 1, None, true);
+    assert_invariants_hold(1_000);
+}
+
+fn assert_invariants_hold(seeds: u64) {
+    let outcomes = simulate_all(1..seeds + 1, None, true);
     let Some(failed) = outcomes.iter().find(|outcome| outcome.violation.is_some()) else {
-        assert_eq!(outcomes.len() as u64, SEEDS);
+        assert_eq!(outcomes.len() as u64, seeds);
         return;
     };
     let seed = failed.seed;
@@ -23,7 +32,7 @@ fn a_thousand_seeds_keep_every_invariant() {
         println!("{line}");
     }
     panic!(
-        "seed {seed}: {:?}\nsee it again with: cargo run --profile test --package platform-simulator -- --seed {seed}",
+        "seed {seed}: {:?}\nsee it again with: cargo run --bin platform-simulator -- --seed {seed}",
         failed.violation
     );
 }

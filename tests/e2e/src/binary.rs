@@ -1,0 +1,88 @@
+//! Finds the `platform` program that tests start, and rejects one that is older than its sources.
+//!
+//! The program is not a Cargo dependency of the tests, so `cargo test` does not rebuild it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+const HOW_TO_BUILD: &str =
+    "run the test with `scripts/test e2e NAME`, which builds it first, or set PLATFORM_BINARY";
+
+/// The `platform` program: `$PLATFORM_BINARY`, else the one in the target folder of this test.
+///
+/// # Panics
+///
+/// The program in the target folder is missing or stale.
+pub fn binary() -> PathBuf {
+    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    if let Some(path) = std::env::var_os("PLATFORM_BINARY") {
+        return PathBuf::from(path);
+    }
+    match BUILT.get_or_init(built) {
+        Ok(path) => path.clone(),
+        Err(problem) => panic!("{problem}: {HOW_TO_BUILD}"),
+    }
+}
+
+fn built() -> Result<PathBuf, String> {
+    let this = std::env::current_exe().map_err(|error| error.to_string())?;
+    // This is target/debug/deps/TEST, or target/release/BENCH.
+    let folders = this.ancestors().skip(1).take(2);
+    let program = folders
+        .map(|folder| folder.join("platform"))
+        .find(|path| path.is_file())
+        .ok_or_else(|| format!("no `platform` program near {}", this.display()))?;
+    check_fresh(&program)?;
+    Ok(program)
+}
+
+/// Compares the program with the sources that Cargo lists next to it, in `platform.d`.
+fn check_fresh(program: &Path) -> Result<(), String> {
+    let modified = |path: &Path| fs::metadata(path).and_then(|about| about.modified());
+    let list = program.with_extension("d");
+    let unreadable = |error| format!("cannot read {}: {error}", list.display());
+    let rule = fs::read_to_string(&list).map_err(unreadable)?;
+    let built_at = modified(program).map_err(unreadable)?;
+    // Makefile syntax: `PROGRAM: SOURCE...`, with a backslash before each space of a path.
+    let rule = rule.replace("\\ ", "\0");
+    for source in rule.split_whitespace().skip(1) {
+        let source = PathBuf::from(source.replace('\0', " "));
+        if !modified(&source).is_ok_and(|changed_at| changed_at <= built_at) {
+            let (program, source) = (program.display(), source.display());
+            return Err(format!("{program} is stale, because {source} has changed"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::{Duration, SystemTime};
+
+    #[test]
+    fn a_program_is_stale_once_a_source_is_edited_or_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: &str, second: u64| {
+            let path = folder.path().join(name);
+            fs::write(&path, content).unwrap();
+            let time = SystemTime::UNIX_EPOCH + Duration::from_secs(second);
+            fs::File::open(&path).unwrap().set_modified(time).unwrap();
+            path
+        };
+        let source = write("my lib.rs", "", 1);
+        let program = write("platform", "", 2);
+        assert!(check_fresh(&program).unwrap_err().contains("platform.d"));
+
+        let escaped = source.display().to_string().replace(' ', "\\ ");
+        write("platform.d", &format!("platform: {escaped}\n"), 2);
+        assert_eq!(check_fresh(&program), Ok(()));
+
+        write("my lib.rs", "", 3);
+        let error = check_fresh(&program).unwrap_err();
+        assert!(error.ends_with("my lib.rs has changed"), "{error}");
+        fs::remove_file(source).unwrap();
+        assert_eq!(check_fresh(&program), Err(error));
+    }
+}

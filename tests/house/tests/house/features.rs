@@ -1,0 +1,33 @@
+//! `tests/features` must keep up with the workspace, or testing one crate recompiles its dependencies.
+
+use platform_house::assert_none;
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// Each third-party crate that these arguments select, with its enabled features.
+fn resolved(selection: &[&str]) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--frozen", "--prefix=none", "--format={p} {f}"])
+        .args(selection)
+        .output()
+        .expect("Cargo runs");
+    assert!(output.status.success(), "{output:?}");
+    let tree = String::from_utf8(output.stdout).expect("text");
+    let third_party = tree.lines().filter(|line| !line.contains(" (/"));
+    third_party
+        .map(|line| line.replace("(*)", "").trim().to_owned())
+        .filter(|line| !line.is_empty())
+        .collect()
+}
+
+#[test]
+fn the_feature_anchor_selects_the_features_of_the_whole_workspace() {
+    let anchor = resolved(&["--package=workspace-features"]);
+    let workspace = resolved(&["--workspace"]);
+    assert!(workspace.iter().any(|line| line.starts_with("tokio ")));
+    let missing: Vec<String> = workspace.difference(&anchor).cloned().collect();
+    assert_none(
+        "add what enables these to tests/features/Cargo.toml",
+        &missing,
+    );
+}

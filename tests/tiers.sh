@@ -1,0 +1,25 @@
+# shellcheck shell=bash disable=SC2034 # scripts/test reads these
+# Which tier each Rust test belongs to. An entry matches every test whose full name contains it. Each tier skips exactly
+# what the others select, so a test cannot fall between them.
+
+# End-to-end tests (tests/e2e) run in the system tier, except these.
+DEFAULT_E2E=(
+  main_job::
+  roles::
+  cluster::every_acknowledged_run_survives_the_kill_of_each_leader
+  deployments::a_registered_model_is_tried_staged_and_served
+)
+
+# Tests of all other crates run in the default tier, except these: they need Docker, PostgreSQL or root, or are slow.
+SYSTEM=(
+  runtime::docker::tests::
+)
+
+# The long tier. These are also marked `#[ignore]`, so that a plain `cargo test` leaves them out.
+LONG_SEEDS=a_thousand_seeds_keep_every_invariant
+LONG_TENSORFLOW=frameworks::a_network_of_tensorflow
+LONG_UPGRADE=upgrade::a_cluster_is_upgraded
+# The system tier runs one fifth of these crash points, a different fifth for each commit.
+CRASH_MATRIX=crashes::an_agent_that_dies_anywhere
+# The commits from which the long tier upgrades a cluster.
+RELEASES=(aa1ee43 a4bea99)
