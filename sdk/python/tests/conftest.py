@@ -14,6 +14,22 @@ import engineersofai_platform
 
 PACKAGE = os.path.dirname(os.path.dirname(os.path.abspath(engineersofai_platform.__file__)))
 
+# Only the environment of `scripts/test-sdk --system` has these.
+SYSTEM_MODULES = {"catboost", "keras", "torch", "transformers"}
+
+
+def needing(value: str, *modules: str) -> object:
+    """Returns a test parameter that is marked `system` if it needs one of the heavy frameworks."""
+    return pytest.param(value, marks=[pytest.mark.system] if SYSTEM_MODULES.intersection(modules) else [])
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Prints each skipped test or module in the format that scripts/test counts."""
+    # Every xdist worker reports a skipped module.
+    reasons = {report.nodeid: report.longrepr[2] for report in terminalreporter.stats.get("skipped", [])}
+    for test, reason in sorted(reasons.items()):
+        terminalreporter.write_line(f"skipped: test {test} ({' '.join(reason.removeprefix('Skipped: ').split())})")
+
 
 class Script:
     """Starts Python code with the environment of a user, and no other platform variables."""
@@ -48,7 +64,10 @@ class Script:
 
     def __call__(self, code, fails=False, **variables):
         process = self.start(code, **variables)
-        out, err = process.communicate(timeout=180)
+        try:
+            out, err = process.communicate(timeout=180)
+        finally:
+            process.kill()
         assert (process.returncode != 0) == fails, err
         return out, err
 

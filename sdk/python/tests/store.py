@@ -61,7 +61,7 @@ class Store:
             def handle_one(self):
                 length = int(self.headers.get("Content-Length") or 0)
                 body = self.rfile.read(length)
-                store.delay.wait(30)
+                store.delay.wait(600)
                 if self.headers.get("Authorization") != "Bearer " + TOKEN:
                     return self.answer(401, {"code": "unauthenticated", "message": "unknown token"})
                 path, _, query = self.path.partition("?")

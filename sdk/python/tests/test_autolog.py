@@ -72,7 +72,6 @@ def test_a_hook_that_fails_costs_nothing_but_its_own_records(script, store, onli
 
 
 def test_estimators_of_scikit_learn_are_one_run_each_whatever_they_fit_inside(script, store, online):
-    pytest.importorskip("sklearn")
     script(
         """
         platform.autolog()
@@ -109,7 +108,6 @@ BOOSTED = {
 
 @pytest.mark.parametrize("library", sorted(BOOSTED))
 def test_boosted_trees_log_each_round(script, store, online, library):
-    pytest.importorskip(library, reason=f"{library} is not installed")
     script(
         f"""
         platform.autolog()
@@ -128,8 +126,8 @@ def test_boosted_trees_log_each_round(script, store, online, library):
     assert store.records(run, "params")[0]["params"]["n_estimators"] == 3
 
 
+@pytest.mark.system
 def test_lightning_logs_steps_and_epochs(script, store, online):
-    pytest.importorskip("lightning", reason="PyTorch Lightning is not installed")
     script(
         """
         platform.autolog()
@@ -164,9 +162,8 @@ def test_lightning_logs_steps_and_epochs(script, store, online):
     assert store.records(kind="params")[0]["params"]["model_class"] == "Line"
 
 
+@pytest.mark.system
 def test_the_trainer_of_transformers_logs_what_it_tells(script, store, online):
-    pytest.importorskip("transformers", reason="transformers is not installed")
-    pytest.importorskip("accelerate", reason="accelerate, which trains with transformers, is not installed")
     script(
         """
         platform.autolog()

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import threading
 
+import numpy
 import pytest
 
 from engineersofai_platform.server import calls as calls_module
 from engineersofai_platform.server.answering import Answering
 from engineersofai_platform.server.calls import Calls, Left
 from engineersofai_platform.server.model import PREDICTIONS, Model
-
-numpy = pytest.importorskip("numpy", reason="numpy is not installed")
 
 
 class Sums:
@@ -122,7 +121,6 @@ def test_a_model_that_is_not_known_to_answer_rows_alone_is_asked_for_each_reques
 
 
 def test_a_model_that_hangs_takes_no_more_requests_and_one_that_is_only_busy_does():
-    pytest.importorskip("starlette", reason="platform-server's packages are not installed")
     from engineersofai_platform.server.application import HANGS_FROM, Serving, Unavailable
 
     serving = Serving(concurrency=1, largest_body_bytes=1, drift_seconds=0)

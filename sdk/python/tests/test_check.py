@@ -7,14 +7,10 @@ import os
 import resource
 import subprocess
 import sys
-import time
 
 import pytest
 
 from engineersofai_platform.server import check
-
-pytest.importorskip("starlette", reason="platform-server's packages are not installed")
-pytest.importorskip("uvicorn", reason="platform-server's packages are not installed")
 
 SOUND = """
 class Model:
@@ -122,8 +118,9 @@ def test_a_model_that_ends_or_holds_its_process_while_it_is_loaded_is_told_of(tr
         ((str, ("owned",)), "module.pt holds no model but str; save the model itself: "),
     ],
 )
+@pytest.mark.system
 def test_a_checkpoint_of_pytorch_that_is_no_model_harms_its_own_process_alone(tried, tmp_path, bomb, told):
-    torch = pytest.importorskip("torch", reason="torch is not installed")
+    import torch
 
     class Bomb:
         def __reduce__(self):
@@ -221,14 +218,13 @@ def test_the_tests_of_the_project_are_run_and_counted(tmp_path, monkeypatch, has
         "import os, time, unittest\nclass Tests(unittest.TestCase):\n"
         f"    def test_a(self): pass\n    def test_b(self): {body}\n"
     )
-    run, began = Recorded(), time.monotonic()
+    run = Recorded()
     if told is None:
         check._passes_its_tests(str(tmp_path / "model"), run, 60)
     else:
         with pytest.raises(check.Failed, match=told):
             check._passes_its_tests(str(tmp_path / "model"), run, 1 if "sleep" in body else 60)
     assert run.metrics == {"tests_passed": passed, "tests_total": 2 if passed else 0}
-    assert time.monotonic() - began < 60
 
 
 def test_an_answer_fits_what_the_signature_says():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import json
 
-import pytest
+from PIL import Image
 
 
 def kept(store):
@@ -50,8 +50,6 @@ def test_text_tables_and_dictionaries_are_kept_as_files(script, store, online):
 
 
 def test_arrays_are_pictures_also_without_a_library_for_them(script, store, online):
-    pytest.importorskip("numpy")
-    image = pytest.importorskip("PIL.Image", reason="Pillow is not installed")
     script(
         """
         import sys
@@ -66,7 +64,7 @@ def test_arrays_are_pictures_also_without_a_library_for_them(script, store, onli
         """,
         **online,
     )
-    pictures = {path: image.open(io.BytesIO(content)) for path, content in kept(store).items()}
+    pictures = {path: Image.open(io.BytesIO(content)) for path, content in kept(store).items()}
     assert sorted(pictures) == ["channels-first.png", "colour/000007.png", "grey.png"]
     assert pictures["grey.png"].tobytes() == bytes([0, 255, 255])
     assert pictures["colour/000007.png"].tobytes() == bytes([255, 128, 0])
@@ -74,8 +72,6 @@ def test_arrays_are_pictures_also_without_a_library_for_them(script, store, onli
 
 
 def test_pictures_figures_and_data_frames_write_themselves(script, store, online):
-    pytest.importorskip("pandas")
-    pytest.importorskip("PIL", reason="Pillow is not installed")
     script(
         """
         import pandas

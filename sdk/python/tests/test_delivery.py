@@ -54,22 +54,30 @@ def test_a_slow_server_does_not_slow_the_loop_and_the_end_is_bounded(script, sto
     store.delay.clear()
     out, err = script(
         """
-        import time
+        import socket
+        from engineersofai_platform import _engine
+
+        # Without socket timeouts, a call that depends on the server's response never returns.
+        socket.socket.settimeout = lambda self, seconds: None
+        wait = _engine.Sender.wait
+
+        def reported(self, condition, seconds):
+            arrived = wait(self, condition, seconds)
+            print("gave up" if not arrived and seconds <= 1 else f"unexpected wait: {seconds} s, {arrived}")
+            return arrived
+
+        _engine.Sender.wait = reported
         run = platform.training_run()
-        start = time.monotonic()
         for number in range(10_000):
             run.log_metrics({"number": number})
-        print(time.monotonic() - start)
-        start = time.monotonic()
+        print("logged")
         run.close()
-        print(time.monotonic() - start)
+        print("closed")
         """,
         PLATFORM_DRAIN_SECONDS=1,
         **online,
     )
-    logged, closed = map(float, out.split())
-    # Unasked it would wait for five seconds.
-    assert logged < 1.0 and 0.9 < closed < 4.0
+    assert out.splitlines() == ["logged", "gave up", "closed"]
     assert "engineersofai_platform sync" in err
     store.delay.set()
     assert script.sync(store).returncode == 0
@@ -93,20 +101,17 @@ def test_a_dev_run_is_sent_by_the_program_that_started_it(script):
 
 def test_a_dead_server_is_said_once_and_never_waited_for(script, store, online):
     store.close()
-    out, err = script(
+    _, err = script(
         """
-        import time
         for name in ("one", "two", "three"):
             run = platform.training_run(name)
             run.log_metrics({"number": 1})
-            start = time.monotonic()
             run.close()
-            print(time.monotonic() - start)
         """,
+        # A script that waited for the server would hang.
+        PLATFORM_DRAIN_SECONDS=3600,
         **online,
     )
-    # Who waited for it would wait for five seconds.
-    assert all(float(line) < 4.0 for line in out.split())
     assert err.count("does not answer") == 1
     assert err.count("engineersofai_platform sync") == 3
 

@@ -6,11 +6,16 @@ import json
 import random
 import time
 
+import numpy
+import pandas
 import pytest
+from scipy import sparse, stats
+from scipy.spatial import distance
 from serving import Server, registered
+from sklearn.linear_model import LogisticRegression
 
 from engineersofai_platform import PlatformError, _reference
-from engineersofai_platform.server import drift
+from engineersofai_platform.server import drift, watch
 
 CHANCE = random.Random(5)
 NUMBERS = [CHANCE.gauss(50, 10) for _ in range(20_000)]
@@ -41,7 +46,6 @@ def test_categories_are_the_most_frequent_values_and_no_name_of_a_person():
 
 
 def test_a_reference_is_small_however_large_its_table():
-    numpy = pytest.importorskip("numpy")
     profile = _reference.profile(numpy.random.default_rng(1).random((300_000, 20)))
     assert profile["rows"] == 300_000 and profile["inputs"][3]["count"] == 10_000
     assert len(json.dumps(profile)) < 600_000
@@ -50,7 +54,6 @@ def test_a_reference_is_small_however_large_its_table():
 
 
 def test_tables_arrays_and_rows_are_understood_alike():
-    numpy, pandas = pytest.importorskip("numpy"), pytest.importorskip("pandas")
     rows = [[number / 7, number % 3] for number in range(200)]
     table = pandas.DataFrame(rows, columns=["a", "b"])
     table["learned"] = "yes"
@@ -60,12 +63,10 @@ def test_tables_arrays_and_rows_are_understood_alike():
     assert [one["shares"] for one in listed[0]] == [by_name[1]["shares"], by_name[0]["shares"]]
     assert [one["shares"] for one in listed[0]] == [one["shares"] for one in listed[1]]
     assert listed[0] == listed[2]
-    sparse = pytest.importorskip("scipy.sparse")
     assert _reference.profile(sparse.csr_matrix(numpy.array(rows)))["inputs"] == listed[1]
 
 
 def test_what_cannot_be_a_reference_is_refused_with_what_can():
-    numpy, pandas = pytest.importorskip("numpy"), pytest.importorskip("pandas")
     table = pandas.DataFrame({"a": range(200)})
     for given, example, words in [
         (7, None, "reference is int; allowed are a DataFrame"),
@@ -92,8 +93,6 @@ def test_the_stability_index_is_that_of_a_known_example():
 
 
 def test_each_test_agrees_with_scipy():
-    stats = pytest.importorskip("scipy.stats")
-    distance = pytest.importorskip("scipy.spatial.distance")
     for size, shift in [(200, 0.0), (700, 1.0), (1000, 3.0)]:
         first, second = sorted(NUMBERS[:900]), sorted(value + shift for value in NUMBERS[900 : 900 + size])
         expected = stats.ks_2samp(first, second)
@@ -125,7 +124,6 @@ def test_chance_alone_moves_no_column():
 
 
 def test_every_row_is_as_likely_to_be_kept():
-    watch = pytest.importorskip("engineersofai_platform.server.watch", reason="platform-server's packages are missing")
     halves = [0, 0]
     for seed in range(40):
         sample = watch.Sample([], most=100, seed=seed)
@@ -140,7 +138,6 @@ def test_every_row_is_as_likely_to_be_kept():
 
 
 def test_a_caller_cannot_fill_the_memory():
-    watch = pytest.importorskip("engineersofai_platform.server.watch", reason="platform-server's packages are missing")
     sample = watch.Sample(["a"])
     long = "x" * 10_000
     sample.add([{"a": long, "b": long}, [long] * 1000, [[long]], 10**4000], [long, None, {"a": long}, {"b": long}])
@@ -149,11 +146,8 @@ def test_a_caller_cannot_fill_the_memory():
 
 @pytest.fixture
 def incomes(tmp_path):
-    pandas = pytest.importorskip("pandas", reason="pandas is not installed")
-    linear = pytest.importorskip("sklearn.linear_model", reason="sklearn is not installed")
-    pytest.importorskip("uvicorn", reason="platform-server's packages are not installed")
     people = pandas.DataFrame({"age": NUMBERS[:1000], "income": NUMBERS[1000:2000]})
-    model = linear.LogisticRegression().fit(people, [income > 50 for income in people["income"]])
+    model = LogisticRegression().fit(people, [income > 50 for income in people["income"]])
     return registered(tmp_path, model, example=people[:3], reference=people)
 
 
@@ -198,7 +192,7 @@ def test_a_look_that_is_under_way_when_the_server_stops_is_told(incomes, script)
         f"""
         import json, os, threading
         from prometheus_client import CollectorRegistry
-        from engineersofai_platform.server import drift, watch
+        from engineersofai_platform.server import drift, watch, watch
 
         looks, closes, compare = threading.Event(), threading.Event(), drift.compare
 

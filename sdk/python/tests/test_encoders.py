@@ -10,8 +10,8 @@ from test_kinds import WORDS, bert_tokenizer, logits_of
 
 from engineersofai_platform.server.encoders import shorten
 
-torch = pytest.importorskip("torch", reason="torch is not installed")
-transformers = pytest.importorskip("transformers", reason="transformers is not installed")
+# The tests import PyTorch themselves, so that this module can be collected without it.
+pytestmark = pytest.mark.system
 
 BERT = {"hidden_size": 16, "intermediate_size": 32, "num_hidden_layers": 2, "num_attention_heads": 2}
 SIZES = {
@@ -32,6 +32,9 @@ BATCHES = [
 
 
 def classifier(kind):
+    import torch
+    import transformers
+
     torch.manual_seed(0)
     settings = {"vocab_size": len(WORDS), "pad_token_id": 0, "initializer_range": 0.3, **SIZES[kind]}
     config = transformers.AutoConfig.for_model(kind, **settings)
@@ -40,6 +43,8 @@ def classifier(kind):
 
 @pytest.mark.parametrize("kind", ["bert", "roberta", "electra"])
 def test_an_encoder_gives_the_same_scores(kind):
+    import torch
+
     usual, tokenizer = classifier(kind), bert_tokenizer()
     short = copy.deepcopy(usual)
     assert shorten(short, tokenizer)
@@ -49,6 +54,8 @@ def test_an_encoder_gives_the_same_scores(kind):
 
 
 def test_padding_is_not_computed_and_the_last_layer_computes_one_token_of_each_text(monkeypatch):
+    import torch
+
     model, tokenizer = classifier("bert"), bert_tokenizer()
     assert shorten(model, tokenizer) and shorten(model, tokenizer)
     linear, rows = torch.nn.functional.linear, []
@@ -64,6 +71,8 @@ def test_padding_is_not_computed_and_the_last_layer_computes_one_token_of_each_t
 
 
 def test_a_mask_that_hides_the_first_token_is_obeyed():
+    import torch
+
     usual = classifier("bert")
     short = copy.deepcopy(usual)
     assert shorten(short, bert_tokenizer())

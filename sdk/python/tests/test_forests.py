@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import copy
 
+import numpy
 import pytest
+from sklearn import ensemble
 
 from engineersofai_platform.server.forests import MOST_ROWS, shorten
-
-numpy = pytest.importorskip("numpy", reason="numpy is not installed")
-ensemble = pytest.importorskip("sklearn.ensemble", reason="scikit-learn is not installed")
 
 ROWS = numpy.random.default_rng(1).normal(size=(MOST_ROWS + 1, 5))
 NUMBERS = ROWS[:, 0] * ROWS[:, 1]

@@ -166,8 +166,10 @@ def test_sources_that_are_not_there_are_refused_and_not_created(tmp_path, monkey
     assert [path.name for path in tmp_path.iterdir()] == ["project"]
 
 
+@pytest.mark.system
 def test_the_platforms_token_does_not_reach_the_source(tmp_path, monkeypatch):
-    mlflow = pytest.importorskip("mlflow")
+    import mlflow
+
     monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "true")
     monkeypatch.setenv("MLFLOW_TRACKING_TOKEN", "of the platform")
     before = mlflow.get_tracking_uri()

@@ -6,13 +6,13 @@ import datetime
 import json
 from decimal import Decimal
 
+import lightgbm
+import numpy
+import pandas
 import pytest
 
 from engineersofai_platform import _learned, _signature
 from engineersofai_platform.server import dates, inputs
-
-numpy = pytest.importorskip("numpy", reason="numpy is not installed")
-pandas = pytest.importorskip("pandas", reason="pandas is not installed")
 
 
 def read(example, *values):
@@ -185,7 +185,6 @@ def test_columns_of_which_nothing_is_known_are_found_by_trying(capsys):
 
 
 def test_categories_that_nobody_can_place_are_not_guessed():
-    lightgbm = pytest.importorskip("lightgbm", reason="lightgbm is not installed")
     size = pandas.Categorical([1, 2, 3] * 20, ordered=True)
     table = pandas.DataFrame({"size": size, "town": pandas.Categorical(["ulm", "bern"] * 30)})
     model = lightgbm.LGBMRegressor(n_estimators=2, min_child_samples=2, verbose=-1).fit(table, list(range(60)))

@@ -1,7 +1,6 @@
 """Models as people save them: each is registered, served, asked by its URL, and compared with itself in Python.
 
-One process serves them all, because most of the time of a small model is that of importing its framework. What
-this machine lacks is skipped by name.
+One process serves them all, because most of the time of a small model is that of importing its framework.
 """
 
 from __future__ import annotations
@@ -15,19 +14,16 @@ import threading
 import time
 import wave
 
+import numpy
+import pandas
 import pytest
+import uvicorn
+from conftest import needing
 from serving import registered
 
 from engineersofai_platform import _signature, model
-
-pytest.importorskip("starlette", reason="platform-server's packages are not installed")
-uvicorn = pytest.importorskip("uvicorn", reason="platform-server's packages are not installed")
-numpy = pytest.importorskip("numpy", reason="numpy is not installed")
-pandas = pytest.importorskip("pandas", reason="pandas is not installed")
-pytest.importorskip("sklearn", reason="scikit-learn is not installed")
-
-from engineersofai_platform.server import loading, questions  # noqa: E402
-from engineersofai_platform.server.application import Serving, application  # noqa: E402
+from engineersofai_platform.server import loading, questions
+from engineersofai_platform.server.application import Serving, application
 
 # As `serving.registered` names its model.
 NAME = "churn"
@@ -455,10 +451,12 @@ def torch_script():
     return model, rows, answered(model, torch.tensor(rows))
 
 
-@kind("torch.export")
+@kind("torch")
 def torch_exported():
     import torch
 
+    if not hasattr(torch, "export"):
+        pytest.skip("torch.export needs PyTorch 2")
     torch.manual_seed(0)
     sizes = ({0: torch.export.Dim("rows")},)
     model = torch.export.export(torch.nn.Linear(2, 2), (torch.zeros(3, 2),), dynamic_shapes=sizes)
@@ -580,7 +578,7 @@ def transformers_questions():
 
 
 # The PyTorch that Transformers generates with on Python 3.11 has this module as well.
-@kind("torch.export", "transformers")
+@kind("torch", "transformers")
 def transformers_generator():
     import torch
     import transformers
@@ -604,7 +602,7 @@ def transformers_half_precision():
     return model, TEXTS, logits_of(model, tokenizer)[:, 0].float(), {"tokenizer": tokenizer}
 
 
-@kind("torch.export", "transformers")
+@kind("torch", "transformers")
 def transformers_chats():
     """Rows may be conversations, where the tokenizer knows how to write them."""
     pipeline, _, _ = transformers_generator()
@@ -655,7 +653,7 @@ def transformers_states_of_pictures():
     return model, [packed], states, {"tokenizer": processor}
 
 
-@kind("torch.export", "transformers")
+@kind("torch", "transformers")
 def transformers_sound():
     import torch
     import transformers
@@ -710,11 +708,9 @@ def sentence_embeddings():
 
 
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("name", KINDS)
+@pytest.mark.parametrize("name", [needing(name, *needs) for name, (needs, _) in KINDS.items()])
 def test_a_url_answers_what_the_model_answers(serve, name):
-    needs, make = KINDS[name]
-    for need in needs:
-        pytest.importorskip(need, reason=f"{need} is not installed")
+    _, make = KINDS[name]
     model, rows, wanted, *options = make()
     url = serve(model, **(options[0] if options else {}))
     assert url.serving.model.untried is None

@@ -103,7 +103,6 @@ def test_what_cannot_be_loaded_says_why_and_what_to_install(script, store, onlin
 
 
 def test_a_model_whose_package_is_missing_names_the_command(script, store, online):
-    pytest.importorskip("sklearn")
     script(
         """
         from sklearn.tree import DecisionTreeClassifier

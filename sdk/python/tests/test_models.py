@@ -6,6 +6,7 @@ import json
 import re
 
 import pytest
+from conftest import needing
 
 REGISTER = """
 import sys
@@ -67,10 +68,9 @@ FRAMEWORKS = {
 }
 
 
-@pytest.mark.parametrize("framework", sorted(FRAMEWORKS))
+@pytest.mark.parametrize("framework", [needing(name, FRAMEWORKS[name][0]) for name in sorted(FRAMEWORKS)])
 def test_each_framework_is_saved_in_its_own_format(script, store, online, framework):
-    module, build, package, weights = FRAMEWORKS[framework]
-    pytest.importorskip(module, reason=f"{framework} is not installed")
+    _, build, package, weights = FRAMEWORKS[framework]
     out, _ = script(REGISTER.format(build=build, options=""), **online)
     assert out.split()[-2:] == ["a-model", "1"]
     (version,) = store.models["a-model"]
@@ -84,7 +84,6 @@ def test_each_framework_is_saved_in_its_own_format(script, store, online, framew
 
 
 def test_a_sklearn_model_can_be_loaded_again_from_what_was_stored(script, store, online, tmp_path):
-    pytest.importorskip("sklearn")
     script(REGISTER.format(build=FRAMEWORKS["sklearn"][1], options="example=[[0.0, 1.0]]"), **online)
     (version,) = store.models["a-model"]
     blobs = {entry["path"]: store.blobs[entry["sha256"]] for entry in version["files"]}
@@ -109,7 +108,6 @@ def test_versions_count_up(script, store, online):
 
 
 def test_a_signature_is_read_off_an_array(script, store, online):
-    pytest.importorskip("sklearn")
     build = FRAMEWORKS["sklearn"][1] + "\nimport numpy\nexample = numpy.array([[0.0, 1.0]] * 9)"
     script(REGISTER.format(build=build, options="example=example"), **online)
     manifest = store.models["a-model"][0]["manifest"]
@@ -118,7 +116,6 @@ def test_a_signature_is_read_off_an_array(script, store, online):
 
 
 def test_a_signature_is_read_off_a_table(script, store, online):
-    pytest.importorskip("pandas")
     build = "import pandas\nmodel = [1]\nexample = pandas.DataFrame({'age': [1, 2], 'name': ['a', None]})"
     script(REGISTER.format(build=build, options='example=example, framework="pickle"'), **online)
     columns = store.models["a-model"][0]["manifest"]["signature"]["inputs"]["columns"]
@@ -157,17 +154,14 @@ def test_a_saved_file_is_registered_as_it_is(script, store, online):
         ("model = dict", 'framework="caffe"', "framework='caffe' is not known; allowed are"),
         ("model = 'weights.onnx'", "", "say what it holds with framework="),
         ("model = 'gone.onnx'", 'framework="onnx"', "no file or folder 'gone.onnx'"),
-        ("model = lambda: 1", 'framework="pickle"', "pickle could not save"),
+        (
+            "sys.modules['cloudpickle'] = None  # It can save lambdas.\nmodel = lambda: 1",
+            'framework="pickle"',
+            "pickle could not save",
+        ),
     ],
 )
 def test_what_cannot_be_saved_says_what_could(script, build, options, told):
-    if "lambda" in build:
-        try:
-            import cloudpickle  # noqa: F401
-        except ImportError:
-            pass
-        else:
-            pytest.skip("cloudpickle saves lambdas")
     _, err = script(REGISTER.format(build=build, options=options), fails=True)
     assert told in err and "PlatformError" in err
 

@@ -10,6 +10,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import numpy
 import pytest
 from serving import PATIENCE_SECONDS
 from test_kinds import KINDS, Url, serve  # noqa: F401
@@ -18,8 +19,6 @@ from engineersofai_platform.server import language, openai
 from engineersofai_platform.server.answering import Answering
 from engineersofai_platform.server.model import Model
 from engineersofai_platform.server.texts import Text
-
-numpy = pytest.importorskip("numpy", reason="numpy is not installed")
 
 TEXTS = {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}
 
@@ -251,9 +250,8 @@ def test_what_it_cannot_do_is_refused(url, path, body, status, words):
     assert given == status and words in told["error"]["message"], told
 
 
+@pytest.mark.system
 def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
-    for need in KINDS["transformers_generator"][0]:
-        pytest.importorskip(need, reason=f"{need} is not installed")
     pipeline, (prompt, *_), wanted = KINDS["transformers_generator"][1]()
     url = serve(pipeline)
     assert url.serving.model.most_rows_together > 1
@@ -264,9 +262,8 @@ def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
     assert written.replace(" ", "") == wanted[0][0]["generated_text"].replace(" ", "")
 
 
+@pytest.mark.system
 def test_a_network_writes_the_same_when_another_text_joins(serve, monkeypatch):  # noqa: F811
-    for need in KINDS["transformers_generator"][0]:
-        pytest.importorskip(need, reason=f"{need} is not installed")
     pipeline, (prompt, *_), _ = KINDS["transformers_generator"][1]()
     network = serve(pipeline).serving.model.answering.language
     monkeypatch.setattr(language, "WRITING_PER_READING", 0)

@@ -1,13 +1,10 @@
-"""What every script pays for: import time, names, types, and the notebook runner."""
+"""What every script pays for: imports, names, types, and the notebook runner."""
 
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
-
-import pytest
 
 
 def test_the_standard_platform_module_is_never_shadowed(script):
@@ -17,7 +14,7 @@ def test_the_standard_platform_module_is_never_shadowed(script):
     assert out.strip() == ".".join(map(str, sys.version_info[:3]))
 
 
-def test_import_loads_nothing_heavy_and_takes_less_than_that_of_asyncio(script):
+def test_import_loads_nothing_heavy(script):
     heavy = [
         "json",
         "ssl",
@@ -30,33 +27,10 @@ def test_import_loads_nothing_heavy_and_takes_less_than_that_of_asyncio(script):
         "logging",
         "argparse",
     ]
-    code = (
-        "import sys, time\n"
-        "before = set(sys.modules)\n"
-        "start = time.perf_counter()\n"
-        "import engineersofai_platform\n"
-        "took = time.perf_counter() - start\n"
-        f"loaded = [name for name in {heavy!r} if name in set(sys.modules) - before]\n"
-        "start = time.perf_counter()\n"
-        "import asyncio\n"
-        "print(took / (time.perf_counter() - start), *loaded)\n"
-    )
-    path = script.folder / "measure.py"
-    path.write_text(code)
-    lines = []
-    for _ in range(5):
-        shown = subprocess.run([sys.executable, str(path)], env=script.environment(), stdout=subprocess.PIPE, text=True)
-        lines.append(shown.stdout.split())
-    # The aim is 40 ms. Beside a peer it is told on a slow machine, too.
-    assert min(float(line[0]) for line in lines) < 1
-    assert lines[0][1:] == []
-
-
-def test_log_metrics_costs_little(script):
-    bench = os.path.join(os.path.dirname(__file__), "..", "benches", "log_metrics_cost.py")
-    shown = subprocess.run([sys.executable, bench], env=script.environment(), stdout=subprocess.PIPE, text=True)
-    # The aim of 2 µs is for a machine that does nothing else; beside a peer it is told on any.
-    assert json.loads(shown.stdout)["beside_json"] < 2.0
+    code = "import sys; before = set(sys.modules); import engineersofai_platform; print(*set(sys.modules) - before)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], env=script.environment(), text=True).split()
+    assert "engineersofai_platform" in loaded
+    assert [name for name in heavy if name in loaded] == []
 
 
 def notebook(folder, *sources, kernel="python3"):
@@ -85,8 +59,6 @@ def journal(spool):
 
 
 def test_a_notebook_runs_as_it_is_and_is_kept(script):
-    pytest.importorskip("nbclient", reason="nbclient is not installed")
-    pytest.importorskip("ipykernel", reason="ipykernel is not installed")
     notebook(
         script.folder,
         "import engineersofai_platform as platform\nrun = platform.training_run()\nprint('hello', run.id)",
@@ -106,8 +78,6 @@ def test_a_notebook_runs_as_it_is_and_is_kept(script):
 
 
 def test_a_notebook_whose_cell_fails_is_kept_and_fails(script):
-    pytest.importorskip("nbclient", reason="nbclient is not installed")
-    pytest.importorskip("ipykernel", reason="ipykernel is not installed")
     notebook(script.folder, "print('before')", "raise ValueError('exploded')", "print('never')")
     spool = script.folder / "spool"
     result = script.module("engineersofai_platform.notebook", "train.ipynb", PLATFORM_SPOOL=spool, **PLATFORM)

@@ -4,10 +4,12 @@ import collections
 import datetime
 import functools
 import http.server
+import importlib
 import json
 import pathlib
 import threading
 
+import fsspec
 import numpy
 import pandas
 import pytest
@@ -96,7 +98,6 @@ def test_values_arrive_as_they_were(value, formats, tmp_path):
 
 
 def test_tables_are_parquet_unless_that_would_change_them(tmp_path):
-    pytest.importorskip("pyarrow")
     plain = pandas.DataFrame({"n": [1, 2], "city": pandas.Categorical(["a", "b"]), "text": ["x", "y"]}, index=[5, 7])
     for table, kind in [(plain, "pandas"), (plain.assign(n=[[1], [2, 3]]), "pickle"), (plain.T, "pickle")]:
         arrived, taken = round_trip(table, tmp_path)
@@ -113,7 +114,7 @@ def test_tables_are_parquet_unless_that_would_change_them(tmp_path):
 )
 def test_models_travel_in_their_own_formats(module, kind, taken, tmp_path):
     rows = numpy.arange(20.0).reshape(-1, 1)
-    model = getattr(pytest.importorskip(module), kind)().fit(rows, rows[:, 0] > 9)
+    model = getattr(importlib.import_module(module), kind)().fit(rows, rows[:, 0] > 9)
     arrived, formats = round_trip(model, tmp_path)
     assert (type(arrived), formats) == (type(model), {taken: 1})
     assert arrived.predict(rows).tolist() == model.predict(rows).tolist()
@@ -212,7 +213,7 @@ def test_data_is_known_by_its_content_wherever_it_is(tmp_path):
 
 
 def test_objects_in_a_store_are_known_by_their_listing():
-    store = pytest.importorskip("fsspec").filesystem("memory")
+    store = fsspec.filesystem("memory")
     store.pipe("/lake/a.parquet", b"1")
     first = fingerprints.fingerprint("memory://lake")
     assert fingerprints.fingerprint("memory://lake") == first

@@ -97,7 +97,6 @@ def test_a_run_is_read_with_its_series_files_and_log(script, store, online, trai
 
 
 def test_runs_and_series_are_tables_where_pandas_is(script, online, trained):
-    pytest.importorskip("pandas")
     out, _ = script(
         """
         found = platform.runs(order="params.lr")

@@ -23,7 +23,6 @@ with platform.training_run(
 
 
 def test_the_snippet_of_the_readme_runs_verbatim(script, store, online):
-    pytest.importorskip("sklearn")
     stand_in = """
         from sklearn.datasets import load_digits
         from sklearn.linear_model import LogisticRegression
@@ -233,7 +232,6 @@ def test_a_dictionary_that_is_changed_after_logging_is_logged_as_it_was(script, 
 
 
 def test_numpy_scalars_are_numbers(script, store, online):
-    pytest.importorskip("numpy")
     script(
         """
         import numpy

@@ -15,23 +15,20 @@ import sys
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 
+import pandas
 import pytest
-from conftest import PACKAGE
+from conftest import PACKAGE, needing
 from serving import Server, laid_out, registered
+from sklearn.linear_model import LogisticRegression
 
 from engineersofai_platform import PlatformError, _signature
 from engineersofai_platform.server import inputs, loading
 
-pytest.importorskip("starlette", reason="platform-server's packages are not installed")
-pytest.importorskip("uvicorn", reason="platform-server's packages are not installed")
-
 
 @pytest.fixture(scope="module")
 def churn(tmp_path_factory):
-    pandas = pytest.importorskip("pandas", reason="pandas is not installed")
-    linear = pytest.importorskip("sklearn.linear_model", reason="sklearn is not installed")
     people = pandas.DataFrame({"age": [20, 30, 60, 70], "spent": [1.5, 2.5, 9.0, 8.5]})
-    model = linear.LogisticRegression().fit(people, ["stays", "stays", "leaves", "leaves"])
+    model = LogisticRegression().fit(people, ["stays", "stays", "leaves", "leaves"])
     server = Server(registered(tmp_path_factory.mktemp("churn"), model, example=people), "--largest-body-mib", "1")
     yield server.wait_until(200)
     server.process.terminate()
@@ -288,10 +285,9 @@ FRAMEWORKS = {
 }
 
 
-@pytest.mark.parametrize("framework", sorted(FRAMEWORKS))
+@pytest.mark.parametrize("framework", [needing(name, FRAMEWORKS[name][0]) for name in sorted(FRAMEWORKS)])
 def test_each_framework_answers_as_the_model_did(tmp_path, framework):
-    module, build, expected = FRAMEWORKS[framework]
-    pytest.importorskip(module, reason=f"{module} is not installed")
+    _, build, expected = FRAMEWORKS[framework]
     made = {"rows": [[0.0, 1.0], [2.0, 3.0]]}
     exec(build, made)
     server = Server(registered(tmp_path, made["model"], example=made["rows"])).wait_until(200)
@@ -303,8 +299,10 @@ def test_each_framework_answers_as_the_model_did(tmp_path, framework):
 
 
 @pytest.mark.filterwarnings("ignore:'torch.load' received a zip file")
+@pytest.mark.system
 def test_a_file_of_pytorch_is_served_whichever_way_it_was_saved(tmp_path):
-    torch = pytest.importorskip("torch", reason="torch is not installed")
+    import torch
+
     model, rows = torch.nn.Linear(2, 1), [[1.0, 2.0]]
     torch.save(model, tmp_path / "module.pt")
     torch.jit.script(model).save(str(tmp_path / "script.pt"))
