@@ -276,6 +276,9 @@ def _save_tensorflow(model: Any, folder: str) -> dict[str, Any]:
         except OSError:
             raise
         except Exception:
+            if "tensorflow" not in sys.modules:
+                # Keras runs on another backend, so there is no second format to try.
+                raise
             # Releases before 2.12 do not know the .keras format.
             _remove(folder, "model.keras")
     import tensorflow  # type: ignore[import-not-found, import-untyped, unused-ignore]

@@ -56,7 +56,7 @@ def ended(folder, *arguments):
     return subprocess.run(
         [sys.executable, *map(str, arguments)],
         cwd=folder,
-        env={"PYTHONPATH": PACKAGE, "PATH": ""},
+        env={"PYTHONPATH": PACKAGE, "PATH": "", "PYTHONPYCACHEPREFIX": sys.pycache_prefix or ""},
         stdout=subprocess.PIPE,
         check=True,
         text=True,

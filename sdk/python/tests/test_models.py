@@ -166,6 +166,16 @@ def test_what_cannot_be_saved_says_what_could(script, build, options, told):
     assert told in err and "PlatformError" in err
 
 
+def test_a_keras_error_is_not_reported_as_missing_tensorflow(script):
+    build = """
+class Model:
+    def save(self, path): raise ValueError("a layer has no config")
+model = Model()
+"""
+    _, err = script(REGISTER.format(build=build, options='framework="tensorflow"'), fails=True)
+    assert "could not save" in err and "ValueError: a layer has no config" in err.splitlines()[-1]
+
+
 def test_a_framework_that_is_missing_gives_a_clear_error(script):
     build = """
 sys.modules["torch"] = None

@@ -253,6 +253,9 @@ def _generation(pipeline: Any) -> Any:
     if hasattr(pipeline, "_prepare_generate_kwargs"):
         # From the fifth release on, it keeps its options apart.
         config.update(**pipeline._prepare_generate_kwargs({}))
+    else:
+        # Transformers 4 keeps options such as max_new_tokens here. `update` ignores the other keys.
+        config.update(**pipeline._forward_params)
     return config
 
 
