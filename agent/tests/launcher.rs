@@ -4,6 +4,7 @@ use agent::launcher::{
     Answer, Event, ExitRecord, Request, Running, StartRequest, Watch, decode, encode,
 };
 use agent_core::Lease;
+use platform_e2e::{eventually, host, skip_part};
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -260,15 +261,18 @@ fn a_missing_command_is_the_users_fault_and_says_where_it_was_looked_for() {
 
 #[test]
 fn a_run_is_not_spared_as_its_launcher_is_when_memory_runs_out() {
+    let mut cases = vec![("run-1-1-0", "300", "300")];
+    if host::succeeds("sh", &["-c", "echo -300 >/proc/self/oom_score_adj"]) {
+        cases.push(("run-2-1-0", "-300", "0"));
+    } else {
+        skip_part("the negative score case", "needs CAP_SYS_RESOURCE");
+    }
     let launcher = Launcher::start();
     let (mut line, _) = launcher.connect();
     let process = launcher.process.id().to_string();
     let score = Path::new("/proc").join(process).join("oom_score_adj");
-    for (name, of_launcher, of_run) in [("run-1-1-0", "300", "300"), ("run-2-1-0", "-300", "0")] {
-        if let Err(error) = fs::write(&score, of_launcher) {
-            eprintln!("skipped: a launcher that the kernel spares ({error})");
-            return;
-        }
+    for (name, of_launcher, of_run) in cases {
+        fs::write(&score, of_launcher).unwrap();
         line.send(&Request::Start(vec![
             launcher.request(name, "cat /proc/self/oom_score_adj"),
         ]));
@@ -347,10 +351,9 @@ fn a_lease_that_nobody_renews_ends_what_is_fenced_and_leaves_what_is_kept() {
     launcher.lease(1_200);
     let lease = launcher.lease(2_000);
     for (name, signal) in [("run-1-1-0", 15), ("run-2-1-0", 9)] {
-        while !launcher.path(name, "exit.json").exists() {
-            assert!(boottime_us() < lease.end_us, "{name} outlives the lease");
-            std::thread::yield_now();
-        }
+        eventually("the watchdog ends the run", || {
+            launcher.path(name, "exit.json").exists().then_some(())
+        });
         assert!(
             boottime_us() >= lease.stop_at_us(),
             "{name} ended too early"
@@ -438,10 +441,10 @@ fn an_agent_that_is_there_and_does_nothing_is_given_until_the_last_moment() {
     assert!(boottime_us() >= lease.kill_at_us());
     let escaped = fs::read_to_string(launcher.path("run-1-1-0", "log")).unwrap();
     let escaped = Path::new("/proc").join(escaped.trim()).join("cmdline");
-    while fs::read(&escaped).is_ok_and(|line| !line.is_empty()) {
-        assert!(boottime_us() < lease.end_us, "it outlives the lease");
-        std::thread::yield_now();
-    }
+    eventually("the process that left its group is killed", || {
+        let command_line = fs::read(&escaped).unwrap_or_default();
+        command_line.is_empty().then_some(())
+    });
 }
 
 #[test]
@@ -453,7 +456,7 @@ fn a_second_launcher_in_the_same_folder_leaves_at_once() {
 }
 
 #[test]
-fn a_burst_of_starts_all_end_and_the_rate_is_told() {
+fn a_burst_of_starts_all_end() {
     let launcher = Launcher::start();
     let (mut line, _) = launcher.connect();
     let count = 500;
@@ -464,17 +467,11 @@ fn a_burst_of_starts_all_end_and_the_rate_is_told() {
             request
         })
         .collect();
-    let begun = Instant::now();
     line.send(&Request::Start(starts));
     let events = line.events(2 * count);
-    let seconds = begun.elapsed().as_secs_f64();
     let good = events
         .iter()
         .filter(|event| matches!(event, Event::Ended { exit, .. } if exit.code == Some(0)))
         .count();
     assert_eq!(good, count);
-    println!(
-        "{{\"launcher_starts_per_second\":{:.0}}}",
-        count as f64 / seconds
-    );
 }

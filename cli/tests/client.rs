@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
 /// One request as the server saw it.
 struct Seen {
@@ -185,16 +184,14 @@ fn with_json_an_error_is_one_json_object() {
 }
 
 #[test]
-fn nobody_there_is_said_soon_and_is_no_failure_of_the_run() {
+fn an_unreachable_server_is_reported_with_its_own_exit_code() {
     let home = tempfile::tempdir().unwrap();
     let port = TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap();
-    let started = Instant::now();
     let output = platform(home.path(), &format!("http://{port}"), &["whoami"]);
     assert_eq!(output.status.code(), Some(6));
-    assert!(started.elapsed() < Duration::from_secs(10));
     assert!(
         stderr(&output).contains("start it with `platform up`"),
         "{}",

@@ -325,13 +325,14 @@ async fn a_coordinator_that_stands_still_is_passed_by() {
     let still = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [still.local_addr().unwrap(), founder.coordinator.address]
         .map(|address| format!("https://{address}").parse().unwrap());
+    // With this connect timeout, a client that waited for the first one would never reach the second.
+    let connector = founder.trusting().within(Duration::from_secs(3_600));
     let caller = Caller {
-        connector: founder.trusting().to_any_of(addresses.to_vec()),
+        connector: connector.to_any_of(addresses.to_vec()),
         ..founder.administrator()
     };
     let asked = founder.http(&caller, Method::GET, "/v1/whoami", &Value::Null);
-    // Whoever waited for the first one would give it up after five seconds.
-    let (status, _) = tokio::time::timeout(Duration::from_secs(4), asked)
+    let (status, _) = tokio::time::timeout(Duration::from_secs(60), asked)
         .await
         .expect("the other one answers");
     assert_eq!(status, 200);

@@ -202,15 +202,15 @@ mod tests {
 
     #[test]
     fn what_containers_are_shown_is_looked_at_on_the_machine_as_it_is() {
-        // Temporary folders are none that containers could be shown.
-        let Ok(machine) = tempfile::tempdir_in("/var/cache") else {
-            eprintln!("skipped: folders that containers see (/var/cache cannot be written)");
-            return;
+        // Temporary folders are reserved, so only the links are there. Other paths need not exist, except
+        // for the targets of links.
+        let links = tempfile::tempdir().unwrap();
+        let folder = |name: &str| match name {
+            "settings" | "led-there" => links.path().join(name),
+            "scratch" => real(Path::new("/var/cache")),
+            "scratch/deep" => real(Path::new("/var/cache")).join("deep"),
+            _ => Path::new("/no-such-folder").join(name),
         };
-        let folder = |name: &str| machine.path().join(name);
-        for name in ["data", "data/deep", "images", "own", "scratch"] {
-            std::fs::create_dir(folder(name)).unwrap();
-        }
         let link = |to: &Path, name: &str| std::os::unix::fs::symlink(to, folder(name)).unwrap();
         link(Path::new("/etc"), "settings");
         link(&folder("scratch"), "led-there");

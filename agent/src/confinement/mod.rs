@@ -272,6 +272,7 @@ fn enter(mounts: &File) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use platform_e2e::{host, skip, skip_part};
     use std::process::Stdio;
 
     struct Machine {
@@ -319,17 +320,21 @@ mod tests {
 
     #[test]
     fn a_program_opens_its_own_files_and_the_users_and_none_of_the_platforms() {
-        let here = Means::here();
-        if !here.landlock {
-            eprintln!("skipped: this kernel has no Landlock");
-            return;
+        if !host::has_landlock() {
+            return skip("no Landlock");
         }
+        let can_mount = host::can_mount();
+        if !can_mount {
+            skip_part("the mount namespace case", "needs root");
+        }
+        let here = Means::here();
+        assert_eq!((here.landlock, here.mounts), (true, can_mount));
         let [landlock, mounts] = [false, true].map(|mounts| Means {
             mounts,
             landlock: !mounts,
         });
         for means in [here, landlock, mounts] {
-            if means.mounts && !here.mounts {
+            if means.mounts && !can_mount {
                 continue;
             }
             let machine = machine();
@@ -351,11 +356,10 @@ mod tests {
 
     #[test]
     fn a_program_beside_a_run_opens_what_the_run_does() {
-        let means = Means::here();
-        if !means.landlock {
-            eprintln!("skipped: this kernel has no Landlock");
-            return;
+        if !host::has_landlock() {
+            return skip("no Landlock");
         }
+        let means = Means::here();
         let machine = machine();
         let folder = machine.folder.path().join("home/runs/1");
         let mut run = Command::new("cat");

@@ -256,7 +256,7 @@ fn value_in(environment: &[u8], name: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Write as _;
+    use platform_e2e::{host, skip};
     use std::os::unix::net::UnixListener;
 
     #[test]
@@ -281,13 +281,11 @@ mod tests {
     fn only_what_was_killed_and_cannot_end_hangs() {
         let group =
             Path::new("/sys/fs/cgroup/freezer").join(format!("test-{}", std::process::id()));
-        if let Err(error) = fs::create_dir(&group) {
-            // On a line of its own, because the harness may stand in the middle of one.
-            let _ = writeln!(
-                std::io::stderr(),
-                "\nskipped: killed processes that hang ({error})"
-            );
-            return;
+        if !host::is_root() {
+            return skip("needs root");
+        }
+        if fs::create_dir(&group).is_err() {
+            return skip("no cgroup v1 freezer");
         }
         let mut sleeping = std::process::Command::new("sleep")
             .arg("1000")

@@ -4,7 +4,6 @@ use super::support::{Coordinator, Seen, assignment, hash};
 use super::{Killed, last, stop_launcher};
 use platform_proto::agent as wire;
 use std::fs;
-use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
@@ -47,15 +46,7 @@ async fn a_run_ends_once_and_is_stored_whichever_agent_dies_as_it_writes_somethi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_that_does_not_listen_is_killed_whichever_agent_dies_as_it_says_so() {
     let image = "platform-test/busybox:1";
-    let there = Command::new("docker")
-        .args(["image", "inspect", image])
-        .output();
-    if !there.is_ok_and(|there| there.status.success()) {
-        // On a line of its own, because the harness may stand in the middle of one.
-        let _ = writeln!(
-            std::io::stderr(),
-            "\nskipped: crashes of the agent as it kills a container (no engine, or no {image})"
-        );
+    if !platform_e2e::require_docker() {
         return;
     }
     for when in ["before", "after"] {

@@ -25,8 +25,7 @@ enum Fault {
 
 #[test]
 fn a_disk_that_fails_under_load_loses_no_record_of_a_run_without_a_word() {
-    let name = "faults::a_disk_that_fails_under_load_loses_no_record_of_a_run_without_a_word";
-    if let Some(disk) = small_disk(name, 64) {
+    if let Some(disk) = small_disk(64) {
         for fault in [Fault::Full, Fault::ReadOnly, Fault::Cut, Fault::Changed] {
             for restarts in [false, true] {
                 fail(&disk, fault, restarts);

@@ -15,9 +15,7 @@ const RECORDS: usize = 50;
 
 #[test]
 fn runs_that_end_on_a_full_disk_are_told_of_with_their_exit_codes_and_records() {
-    let name =
-        "full_disk::runs_that_end_on_a_full_disk_are_told_of_with_their_exit_codes_and_records";
-    if let Some(disk) = small_disk(name, 32) {
+    if let Some(disk) = small_disk(32) {
         end_while_full(&disk);
     }
 }

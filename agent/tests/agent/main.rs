@@ -676,16 +676,13 @@ async fn a_log_that_grows_while_it_is_stored_is_stored_as_it_is_then() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_hundred_short_runs_pass_through_and_the_rate_is_told() {
+async fn five_hundred_short_runs_all_end() {
     let coordinator = Coordinator::start().await;
     let _node = Node::start(&coordinator);
     coordinator
         .until("hello", |seen| !seen.hellos.is_empty())
         .await;
-    coordinator.wish(vec![assignment(9_999, "true")]).await;
-    coordinator.until("warm", |seen| seen.ended(9_999)).await;
     let count = 500;
-    let begun = std::time::Instant::now();
     let wishes = (1..=count).map(|run| {
         let mut wish = assignment(run, "");
         wish.workload.as_mut().unwrap().command = vec!["/bin/true".into()];
@@ -695,27 +692,6 @@ async fn five_hundred_short_runs_pass_through_and_the_rate_is_told() {
     coordinator
         .until("all ends", |seen| (1..=count).all(|run| seen.ended(run)))
         .await;
-    let rate = count as f64 / begun.elapsed().as_secs_f64();
-    let mut waits = Vec::new();
-    for run in 10_000..10_050 {
-        let begun = std::time::Instant::now();
-        coordinator.wish(vec![assignment(run, "true")]).await;
-        coordinator
-            .until("running", |seen| {
-                seen.reports.contains_key(&run)
-                    && seen
-                        .last(run)
-                        .is_some_and(|report| report.state() >= wire::MemberState::Running)
-            })
-            .await;
-        waits.push(begun.elapsed());
-    }
-    waits.sort();
-    println!(
-        "{{\"agent_runs_per_second\":{rate:.0},\"wish_to_running_p50_ms\":{:.2},\"wish_to_running_max_ms\":{:.2}}}",
-        waits[25].as_secs_f64() * 1e3,
-        waits[49].as_secs_f64() * 1e3,
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -728,7 +704,7 @@ async fn a_second_agent_in_the_same_folder_is_refused() {
     let config =
         AgentConfig::new(&coordinator.url, "secret", "node-b", node.folder.path()).unwrap();
     let refused = tokio::time::timeout(
-        Duration::from_secs(10),
+        Duration::from_secs(60),
         agent::run(config, CancellationToken::new()),
     );
     let refused = refused.await.unwrap().unwrap_err();

@@ -1,7 +1,10 @@
-//! How long `platform --version` takes, from fork to wait; beside it `/bin/true`.
+//! How long `platform --version` takes, from fork to wait; beside it `/bin/true`. Also how long a command
+//! takes to give up on a server that is down.
 
 use anyhow::{Result, ensure};
 use platform_benches::{percentile_ms, print};
+use platform_e2e::ports::free_address;
+use platform_e2e::{Options, Platform, finish};
 use serde_json::json;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -18,9 +21,20 @@ fn main() -> Result<()> {
         percentile_ms(&platform, 0.5),
         "ms p50",
         "below 10",
-        json!({"p99": percentile_ms(&platform, 0.99), "peer_true_ms": percentile_ms(&peer, 0.5), "binary_mib": size >> 20}),
+        json!({"p99": percentile_ms(&platform, 0.99), "peer_true_ms": percentile_ms(&peer, 0.5), "binary_mib": size >> 20, "server_down_ms": server_down()?.as_millis()}),
     );
     Ok(())
+}
+
+fn server_down() -> Result<Duration> {
+    let platform = Platform::prepare(Options::default());
+    let mut whoami = platform.command(&["whoami"]);
+    whoami.env("PLATFORM_URL", format!("http://{}", free_address()));
+    whoami.env("PLATFORM_TOKEN", "unused");
+    let started = Instant::now();
+    let ended = finish(&mut whoami);
+    ensure!(ended.code == 6, "{ended:?}");
+    Ok(started.elapsed())
 }
 
 fn times(program: &Path, arguments: &[&str]) -> Result<Vec<Duration>> {

@@ -1,10 +1,13 @@
 //! A cluster: coordinators as processes of their own, each with a folder and an address, and nodes
 //! that have joined it.
 
+use crate::binary;
 use crate::engine::Engine;
+use crate::host;
 use crate::machines::{Machines, within};
-use crate::platform::{Finished, binary, finish, kill_all_of};
+use crate::platform::{Finished, finish, kill_all_of};
 use crate::ports::free_address;
+use crate::skip::skip;
 use crate::wait::eventually;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -105,14 +108,21 @@ impl Cluster {
     }
 
     /// Three coordinators on machines of their own, `c1` to `c3`, each with a small disk, and room for
-    /// as many agents on `a1` to `a3`.
-    ///
-    /// # Errors
-    ///
-    /// Why this machine cannot have such.
-    pub fn start_apart() -> Result<Cluster, String> {
-        let machines = Machines::start(&["c1", "c2", "c3", "a1", "a2", "a3", ADMINISTRATOR])?;
-        Ok(Self::start_within(&binary(), 3, None, Some(machines)))
+    /// as many agents on `a1` to `a3`. `None`: the test is skipped.
+    pub fn start_apart() -> Option<Cluster> {
+        let reason = if !host::is_root() {
+            "needs root"
+        } else if !host::has_program("ip") || !host::has_program("iptables") {
+            "no ip or iptables"
+        } else if !host::succeeds("unshare", &["--net", "true"]) {
+            "no network namespaces"
+        } else {
+            let machines = Machines::start(&["c1", "c2", "c3", "a1", "a2", "a3", ADMINISTRATOR]);
+            let machines = machines.unwrap_or_else(|error| panic!("{error}"));
+            return Some(Self::start_within(&binary(), 3, None, Some(machines)));
+        };
+        skip(reason);
+        None
     }
 
     fn start_within(
@@ -451,16 +461,11 @@ impl Cluster {
         self.join_node_with(node, devices, None);
     }
 
-    /// The same with an engine on its own machine, for runs in containers.
-    ///
-    /// # Errors
-    ///
-    /// Why there can be none.
-    pub fn join_node_with_engine(&mut self, node: &str, devices: &str) -> Result<(), String> {
+    /// The same with an engine on its own machine, for runs in containers. Call [`Engine::require`] first.
+    pub fn join_node_with_engine(&mut self, node: &str, devices: &str) {
         let machine = format!("a{}", self.agents.len() + 1);
-        let engine = Engine::start_on(&self.machines().namespace(&machine))?;
+        let engine = Engine::start_on(&self.machines().namespace(&machine));
         self.join_node_with(node, devices, Some(engine));
-        Ok(())
     }
 
     fn join_node_with(&mut self, node: &str, devices: &str, engine: Option<Engine>) {

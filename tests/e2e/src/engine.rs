@@ -1,13 +1,15 @@
 //! A container engine of a test's own, which it may stop.
 
+use crate::host;
 use crate::machines::network_of;
 use crate::platform::{finish, signal};
+use crate::skip::skip;
 use crate::wait::eventually;
 use rustix::process::Signal;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use tempfile::TempDir;
 
 /// A `PATH` on which what lies in this folder comes first, then the machine's own Python: a version manager's shims take
@@ -27,6 +29,23 @@ pub fn path_with(programs: &Path) -> String {
 /// The newest engine, where `tests/images/newest-engine` has unpacked it.
 const NEWEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/engine/dockerd");
 
+const BUILD_IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../images/build");
+
+/// Whether the machine has a Docker daemon. If so, builds the test images in it. If not, reports the
+/// current test as skipped.
+pub fn require_docker() -> bool {
+    static BUILD: Once = Once::new();
+    if !host::has_docker() {
+        skip("no Docker daemon");
+        return false;
+    }
+    // Forced, so that each test reports the error if the build fails.
+    BUILD.call_once_force(|_| {
+        finish(&mut Command::new(BUILD_IMAGES)).expect(0);
+    });
+    true
+}
+
 /// Dropping it ends all that it runs.
 pub struct Engine {
     folder: TempDir,
@@ -40,56 +59,49 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// One with the images that `tests/images/build` makes.
-    ///
-    /// # Errors
-    ///
-    /// Why there can be none.
-    pub fn start() -> Result<Engine, String> {
-        Self::start_within(None, None, None)
+    /// Whether a test can start a daemon of its own. If not, reports the current test as skipped.
+    pub fn require() -> bool {
+        Self::require_program(host::has_program("dockerd"), "no Docker daemon")
     }
 
-    /// Whether there is a newest one, and whoever asks may start it.
-    ///
-    /// # Errors
-    ///
-    /// Why there can be none.
-    pub fn has_newest() -> Result<(), String> {
-        if !rustix::process::geteuid().is_root() {
-            return Err("only root can start an engine".to_owned());
-        }
-        match Path::new(NEWEST).exists() {
-            true => Ok(()),
-            false => Err("tests/images/newest-engine has fetched none".to_owned()),
-        }
+    /// The same for [`Self::start_newest`].
+    pub fn require_newest() -> bool {
+        Self::require_program(Path::new(NEWEST).exists(), "no latest Docker release")
+    }
+
+    fn require_program(is_installed: bool, if_missing: &str) -> bool {
+        let reason = if !is_installed {
+            if_missing
+        } else if !host::is_root() {
+            "needs root"
+        } else if !host::succeeds("unshare", &["--net", "true"]) {
+            "no network namespaces"
+        } else {
+            return true;
+        };
+        skip(reason);
+        false
+    }
+
+    /// One with the images that `tests/images/build` makes. `None`: the test is skipped.
+    pub fn start() -> Option<Engine> {
+        Self::require().then(|| Self::start_within(None, None, None))
+    }
+
+    /// The same with programs in a folder that it finds before the machine's own.
+    pub fn start_with(programs: &Path) -> Option<Engine> {
+        Self::require().then(|| Self::start_within(None, Some(programs.to_owned()), None))
     }
 
     /// The newest one, with the devices that are specified in a folder. What it runs goes on while it is restarted.
-    ///
-    /// # Errors
-    ///
-    /// Why there can be none.
-    pub fn start_newest(programs: &Path, device_specifications: &Path) -> Result<Engine, String> {
-        Self::has_newest()?;
+    /// Call [`Self::require_newest`] first.
+    pub fn start_newest(programs: &Path, device_specifications: &Path) -> Engine {
         let specifications = device_specifications.to_owned();
         Self::start_within(None, Some(programs.to_owned()), Some(specifications))
     }
 
-    /// The same with programs in a folder that it finds before the machine's own.
-    ///
-    /// # Errors
-    ///
-    /// Why there can be none.
-    pub fn start_with(programs: &Path) -> Result<Engine, String> {
-        Self::start_within(None, Some(programs.to_owned()), None)
-    }
-
-    /// The same on a machine of its own, whose namespace this is, with a bridge there.
-    ///
-    /// # Errors
-    ///
-    /// Why there can be none.
-    pub fn start_on(namespace: &str) -> Result<Engine, String> {
+    /// One with a bridge, in this network namespace. Call [`Self::require`] first.
+    pub fn start_on(namespace: &str) -> Engine {
         Self::start_within(Some(namespace.to_owned()), None, None)
     }
 
@@ -97,8 +109,8 @@ impl Engine {
         namespace: Option<String>,
         programs: Option<PathBuf>,
         device_specifications: Option<PathBuf>,
-    ) -> Result<Engine, String> {
-        let folder = tempfile::tempdir().map_err(|error| format!("no folder: {error}"))?;
+    ) -> Engine {
+        let folder = tempfile::tempdir().expect("a temporary folder");
         let mut engine = Engine {
             folder,
             namespace,
@@ -107,13 +119,8 @@ impl Engine {
             process: None,
         };
         engine.begin();
-        let builder = concat!(env!("CARGO_MANIFEST_DIR"), "/../images/build");
-        let built = finish(Command::new(builder).env("DOCKER_HOST", engine.address()));
-        if built.code != 0 {
-            let why = built.stderr.lines().last();
-            return Err(why.unwrap_or("no engine of its own").to_owned());
-        }
-        Ok(engine)
+        finish(Command::new(BUILD_IMAGES).env("DOCKER_HOST", engine.address())).expect(0);
+        engine
     }
 
     /// As `DOCKER_HOST` names it.
@@ -161,12 +168,10 @@ impl Engine {
             .arg(path("pid"))
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        self.process = command.spawn().ok();
-        if self.process.is_some() {
-            eventually("the engine listens", || {
-                UnixStream::connect(path("engine.sock")).ok().map(drop)
-            });
-        }
+        self.process = Some(command.spawn().expect("dockerd starts"));
+        eventually("the engine listens", || {
+            UnixStream::connect(path("engine.sock")).ok().map(drop)
+        });
     }
 
     /// Returns once nothing runs in it any more.

@@ -3,10 +3,12 @@
 //!
 //! It deliberately knows nothing of our crates: what it sees is what a user or a program sees.
 
+mod binary;
 pub mod cluster;
 pub mod engine;
 pub mod exclusive;
 pub mod history;
+pub mod host;
 pub mod http;
 pub mod load;
 pub mod machines;
@@ -16,18 +18,21 @@ pub mod postgres;
 pub mod proxy;
 pub mod random;
 pub mod second_node;
+pub mod skip;
 pub mod small_disk;
 pub mod wait;
 
+pub use binary::binary;
 pub use cluster::{Administrator, Cluster};
-pub use engine::Engine;
+pub use engine::{Engine, require_docker};
 pub use exclusive::Exclusive;
 pub use history::{Did, History};
 pub use http::{Http, Reply};
 pub use load::{Answer, Load};
-pub use platform::{Finished, Options, Platform, binary, finish};
+pub use platform::{Finished, Options, Platform, finish};
 pub use postgres::Postgres;
 pub use proxy::{Proxy, Way};
 pub use second_node::SecondNode;
+pub use skip::{skip, skip_part};
 pub use small_disk::{ReadOnly, small_disk};
-pub use wait::{eventually, skip};
+pub use wait::eventually;

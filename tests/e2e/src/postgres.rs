@@ -2,7 +2,8 @@
 //! ended and removed with the test process however that ends.
 
 use crate::platform::{Finished, finish};
-use crate::wait::{eventually, skip};
+use crate::skip::skip;
+use crate::wait::eventually;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -51,34 +52,34 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// The one that the tests of this process share. Without PostgreSQL on this machine, the suite that
-    /// asks is skipped by name.
-    pub fn shared(suite: &str) -> Option<&'static Postgres> {
-        static SHARED: OnceLock<Option<Postgres>> = OnceLock::new();
-        let shared = SHARED.get_or_init(|| {
-            programs().map(|programs| Postgres::start_from(programs, &std::env::temp_dir()))
-        });
-        if shared.is_none() {
-            skip(suite, "no PostgreSQL; see scripts/install-postgres");
+    /// Whether PostgreSQL is installed.
+    pub fn is_installed() -> bool {
+        programs().is_some()
+    }
+
+    /// Whether PostgreSQL is installed. If not, reports the current test as skipped.
+    pub fn require() -> bool {
+        let is_installed = Self::is_installed();
+        if !is_installed {
+            skip("no PostgreSQL");
         }
-        shared.as_ref()
+        is_installed
     }
 
-    /// One of a test's own, to stop and to start.
-    pub fn start(suite: &str) -> Option<Postgres> {
-        Self::start_in(suite, &std::env::temp_dir())
+    /// The server that the tests of this process share. `None`: the test is skipped.
+    pub fn shared() -> Option<&'static Postgres> {
+        static SHARED: OnceLock<Postgres> = OnceLock::new();
+        Self::require().then(|| SHARED.get_or_init(|| Self::start_in(&std::env::temp_dir())))
     }
 
-    /// The same with all that it keeps beneath this folder.
-    pub fn start_in(suite: &str, parent: &Path) -> Option<Postgres> {
-        let programs = programs();
-        if programs.is_none() {
-            skip(suite, "no PostgreSQL; see scripts/install-postgres");
-        }
-        programs.map(|programs| Postgres::start_from(programs, parent))
+    /// A server that one test may stop and start. `None`: the test is skipped.
+    pub fn start() -> Option<Postgres> {
+        Self::require().then(|| Self::start_in(&std::env::temp_dir()))
     }
 
-    fn start_from(programs: PathBuf, parent: &Path) -> Postgres {
+    /// A server with its files below `parent`. Call [`Self::require`] first.
+    pub fn start_in(parent: &Path) -> Postgres {
+        let programs = programs().expect("PostgreSQL is installed");
         let folder = tempfile::Builder::new()
             .prefix("platform-postgres-")
             .tempdir_in(parent)

@@ -2,7 +2,7 @@
 //! removes with the test's last process, however that ends.
 
 use crate::platform::finish;
-use crate::wait::skip;
+use crate::skip::{skip, test_name};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,34 +13,39 @@ const MOUNT: &str = r#"mount -t tmpfs -o "size=$1m,mode=755" tmpfs "$2" && shift
 /// Runs the calling test again, in a process of its own that has a disk of `size_mib` at this folder.
 ///
 /// `None` in the first process: the second has passed, or nothing can be mounted on this machine and the
-/// test is skipped by name. `test` is its full name, as `cargo test -- --list` prints it.
+/// test is skipped.
 ///
 /// # Panics
 ///
 /// The test failed in the second process; the message has its output.
 #[track_caller]
-pub fn small_disk(test: &str, size_mib: u32) -> Option<PathBuf> {
+pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
     if let Some(folder) = std::env::var_os(FOLDER) {
         return Some(folder.into());
     }
     let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("no folder: {error}"));
     if finish(with_disk(folder.path(), size_mib).arg("true")).code != 0 {
-        skip(test, "no tmpfs can be mounted here");
+        skip("no mount namespaces");
         return None;
     }
-    let program = std::env::current_exe().unwrap_or_else(|error| panic!("no program: {error}"));
-    let mut again = with_disk(folder.path(), size_mib);
-    again.arg(program).args(["--exact", test, "--nocapture"]);
-    let ended = finish(again.env(FOLDER, folder.path()));
-    // With a name that no test has, nothing would run and the process would succeed.
-    let passed = ended.code == 0 && ended.stdout.contains("1 passed");
-    assert!(passed, "{test}: {}\n{}", ended.stdout, ended.stderr);
-    // What it skipped is counted by these lines.
-    let skipped = ended.stdout.lines();
-    for line in skipped.filter(|line| line.starts_with("skipped: ")) {
-        println!("{line}");
-    }
+    rerun(with_disk(folder.path(), size_mib).env(FOLDER, folder.path()));
     None
+}
+
+/// Runs the current test again in a child process, by appending its command line to `wrapper`.
+///
+/// # Panics
+///
+/// The test failed there, or it skipped: check all preconditions before calling this.
+#[track_caller]
+pub fn rerun(wrapper: &mut Command) {
+    let program = std::env::current_exe().unwrap_or_else(|error| panic!("no program: {error}"));
+    let test = test_name();
+    let ended = finish(wrapper.arg(program).args(["--exact", &test, "--nocapture"]));
+    // With a name that no test has, nothing would run and the process would succeed.
+    let passed = ended.code == 0 && ended.stdout.contains(" 1 passed");
+    let skipped = ended.stderr.contains("\nskipped: ");
+    assert!(passed && !skipped, "{}\n{}", ended.stdout, ended.stderr);
 }
 
 /// A folder of a [`small_disk`] in which nobody can write, not even root, until this is dropped.
@@ -69,7 +74,7 @@ impl Drop for ReadOnly {
 /// The beginning of a command line: what is appended runs where the disk is mounted.
 fn with_disk(folder: &Path, size_mib: u32) -> Command {
     let mut command = Command::new("unshare");
-    if !rustix::process::geteuid().is_root() {
+    if !crate::host::is_root() {
         // Root may mount as it is, and keeps the other users.
         command.arg("--map-root-user");
     }

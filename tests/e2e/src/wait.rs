@@ -34,8 +34,3 @@ pub fn eventually_within<T>(
         std::thread::sleep(PAUSE.max(asked.elapsed() * 4));
     }
 }
-
-/// Says by name what this machine cannot run; `scripts/test` counts these lines.
-pub fn skip(name: &str, why: &str) {
-    println!("skipped: {name} ({why})");
-}

@@ -108,9 +108,9 @@ pub(super) async fn listed() -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use platform_e2e::{host, skip};
     use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
     use std::fs::File;
-    use std::io::Write as _;
     use std::os::fd::AsFd as _;
     use std::process::Child;
 
@@ -143,29 +143,31 @@ mod tests {
 
     #[test]
     fn rules_that_a_reload_of_the_firewall_removed_are_missed_and_come_back_for_both_families() {
+        if !host::is_root() {
+            return skip("needs root");
+        }
+        if !host::succeeds("unshare", &["--net", "true"]) {
+            return skip("no network namespaces");
+        }
+        let has_raw_table =
+            |program| host::succeeds("unshare", &["--net", program, "--table", "raw", "--list"]);
+        if !has_raw_table(IPV4) || !has_raw_table(IPV6) {
+            return skip("no ip or iptables");
+        }
         // This thread never comes back from there.
         let test = std::thread::spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
                 .unwrap();
-            let skip = |why: String| {
-                // On a line of its own, because the harness may stand in the middle of one.
-                let _ = writeln!(std::io::stderr(), "\nskipped: rules of a firewall ({why})");
-            };
-            let _network = match Network::enter() {
-                Ok(network) => network,
-                Err(error) => return skip(error.to_string()),
-            };
+            let _network = Network::enter().unwrap();
             runtime.block_on(async {
                 let ability = Ability {
                     bridge: Some("docker0".to_owned()),
                     has_ipv6: true,
                     ..Ability::default()
                 };
-                if let Err(why) = keep_containers_out(&ability).await {
-                    return skip(why.message);
-                }
+                keep_containers_out(&ability).await.unwrap();
                 let kept = listed().await;
                 let [of_ipv4, of_ipv6] = [0, 1].map(|at| String::from_utf8_lossy(&kept[at]));
                 assert!(

@@ -1,5 +1,4 @@
-//! The runtime with a real engine and real containers. Skipped by name where no engine answers or the
-//! images of `tests/images/build` are not there.
+//! The runtime with a real engine and real containers. The tests skip without a Docker daemon.
 
 mod environments;
 mod exceptions;
@@ -12,9 +11,9 @@ use crate::attempt::secrets::SecretSource;
 use crate::cache::blobs::{BlobCache, BlobSource, FetchError};
 use crate::config::{Bind, Binds};
 use agent_core::{GrantedDevice, Intent, Workload};
+use platform_e2e::{host, require_docker, skip, skip_part};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::path::PathBuf;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -149,12 +148,6 @@ fn images(registry: Option<String>) -> ImageSettings {
     }
 }
 
-fn skip(test: &str, why: &str) {
-    // Not by a macro, or the test harness would swallow the line; on a line of its own, because the
-    // harness may stand in the middle of one.
-    let _ = writeln!(std::io::stderr(), "\nskipped: docker: {test} ({why})");
-}
-
 #[test]
 fn what_an_absent_engine_ran_is_known_to_have_begun_and_by_its_first_process_to_live() {
     let attempt = tempfile::tempdir().unwrap();
@@ -178,42 +171,32 @@ impl Drop for Node {
 }
 
 impl Node {
-    /// A node, or a line that says why this test cannot run here.
-    async fn open(test: &str) -> Option<Self> {
-        Self::open_with(test, images(None)).await
+    /// `None`: the test is skipped.
+    async fn open() -> Option<Self> {
+        Self::open_with(images(None)).await
     }
 
     /// One whose containers see some of its folders.
-    async fn open_showing(test: &str, binds: Binds) -> Option<Self> {
-        Self::open_as(test, images(None), binds).await
+    async fn open_showing(binds: Binds) -> Option<Self> {
+        Self::open_as(images(None), binds).await
     }
 
-    async fn open_with(test: &str, images: ImageSettings) -> Option<Self> {
-        Self::open_as(test, images, Binds::default()).await
+    async fn open_with(images: ImageSettings) -> Option<Self> {
+        Self::open_as(images, Binds::default()).await
     }
 
-    async fn open_as(test: &str, images: ImageSettings, binds: Binds) -> Option<Self> {
+    async fn open_as(images: ImageSettings, binds: Binds) -> Option<Self> {
+        if !require_docker() {
+            return None;
+        }
         let folder = tempfile::tempdir().unwrap();
-        let skipped = match connect(folder.path(), images, binds).await {
-            Ok((process, runtime, events)) => {
-                let engine = &runtime.shared.engine;
-                let both = matches!(engine.image(BUSYBOX).await, Ok(Some(_)))
-                    && matches!(engine.image(PYTHON).await, Ok(Some(_)));
-                if both {
-                    return Some(Self {
-                        folder,
-                        process: Some(process),
-                        runtime,
-                        events,
-                    });
-                }
-                process.shutdown_background();
-                "tests/images/build has not made its images".to_owned()
-            }
-            Err(failure) => failure.message,
-        };
-        skip(test, &skipped);
-        None
+        let (process, runtime, events) = connect(folder.path(), images, binds).await.unwrap();
+        Some(Self {
+            folder,
+            process: Some(process),
+            runtime,
+            events,
+        })
     }
 
     /// The agent dies: whatever it was doing stops where it stands.
@@ -306,7 +289,7 @@ fn log_of(attempt: &Attempt) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_runs_with_the_contract_and_its_log_is_whole_at_its_end() {
-    let Some(mut node) = Node::open("contract").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let script = "import os, sys, engineersofai_platform as p\n\
@@ -352,7 +335,7 @@ async fn a_container_runs_with_the_contract_and_its_log_is_whole_at_its_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn starting_twice_starts_once_and_answers_with_what_is_known() {
-    let Some(mut node) = Node::open("start twice").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let attempt = node
@@ -378,7 +361,7 @@ async fn starting_twice_starts_once_and_answers_with_what_is_known() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_lets_the_workload_save_and_a_kill_does_not() {
-    let Some(mut node) = Node::open("stop and kill").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let saving = "trap 'echo saved; exit 9' TERM; echo ready; while :; do sleep 0.1; done";
@@ -406,7 +389,7 @@ async fn a_stop_lets_the_workload_save_and_a_kill_does_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_is_run_by_what_its_image_has_and_what_is_missing_is_named() {
-    let Some(mut node) = Node::open("programs of an image").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let scripts = [
@@ -447,7 +430,7 @@ async fn a_script_is_run_by_what_its_image_has_and_what_is_missing_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_shell_script_runs_may_save_its_work_before_the_container_ends() {
-    let Some(mut node) = Node::open("stop of a script").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let attempt = Arc::new(node.attempt(1, PYTHON, &["sh", "train.sh"]));
@@ -470,7 +453,7 @@ async fn what_a_shell_script_runs_may_save_its_work_before_the_container_ends() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_that_comes_back_adopts_and_no_line_is_lost_or_doubled() {
-    let Some(mut node) = Node::open("adoption").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let counting = "i=0; while [ $i -lt 2000 ]; do i=$((i+1)); echo line $i; \
@@ -521,7 +504,7 @@ async fn an_agent_that_comes_back_adopts_and_no_line_is_lost_or_doubled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_platform_adds_to_a_log_costs_none_of_the_workloads_words() {
-    let Some(mut node) = Node::open("words of the platform").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     // Longer than the pieces into which the engine cuts a line.
@@ -547,7 +530,7 @@ async fn what_the_platform_adds_to_a_log_costs_none_of_the_workloads_words() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_that_someone_removed_is_lost_and_never_started_again() {
-    let Some(mut node) = Node::open("removed container").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let attempt = node
@@ -585,7 +568,7 @@ async fn a_container_that_someone_removed_is_lost_and_never_started_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_attempt_that_never_started_is_left_out_when_adopting() {
-    let Some(mut node) = Node::open("never started").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let attempt = Arc::new(node.shell(1, "true"));
@@ -609,7 +592,7 @@ async fn an_attempt_that_never_started_is_left_out_when_adopting() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_workload_past_its_memory_limit_is_told_as_out_of_memory() {
-    let Some(mut node) = Node::open("out of memory").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let hungry = "held = [bytearray(b'x' * (1 << 20)) for _ in range(512)]";
@@ -628,7 +611,7 @@ async fn a_workload_past_its_memory_limit_is_told_as_out_of_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shared_memory_has_the_size_that_was_asked_for_or_that_of_the_memory() {
-    let Some(mut node) = Node::open("shared memory").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let size =
@@ -647,7 +630,7 @@ async fn shared_memory_has_the_size_that_was_asked_for_or_that_of_the_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_that_cannot_be_had_fails_the_launch_and_blames_the_spec() {
-    let Some(node) = Node::open("missing image").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     // Loopback refuses at once, wherever this runs.
@@ -668,7 +651,7 @@ async fn an_image_that_cannot_be_had_fails_the_launch_and_blames_the_spec() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_working_folder_must_be_within_the_package() {
-    let Some(node) = Node::open("working folder").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     for folder in ["../up", "/etc", "absent"] {
@@ -685,7 +668,7 @@ async fn a_working_folder_must_be_within_the_package() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_signal_that_comes_before_the_start_is_done_is_not_lost() {
-    let Some(mut node) = Node::open("early signal").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let attempt = node
@@ -699,7 +682,7 @@ async fn a_signal_that_comes_before_the_start_is_done_is_not_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_that_serves_is_reached_from_outside_and_cannot_lead_callers_elsewhere() {
-    let Some(mut node) = Node::open("serving").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let script = "import os, socket\n\

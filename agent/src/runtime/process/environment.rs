@@ -628,11 +628,11 @@ def build_wheel(folder, config_settings=None, metadata_directory=None):
 
     #[tokio::test]
     async fn a_package_that_is_built_opens_no_more_than_the_run_may() {
-        let means = Means::here();
-        if means.lacks().is_some() {
-            eprintln!("skipped: nothing here keeps a program from files");
-            return;
+        use platform_e2e::{host, skip};
+        if !host::has_landlock() && !host::can_mount() {
+            return skip("no Landlock");
         }
+        let means = Means::here();
         let place = Place::new();
         let folder = place.folder.path();
         fs::create_dir(folder.join("platform")).unwrap();

@@ -255,12 +255,26 @@ fn await_answer(nvml: &NvmlThread, device: &str) {
     }
 }
 
+/// Checks that `queries` return while the driver still hangs, then ends the hang by restoring `healthy`.
+fn returns_during_hang(library: &Library, healthy: &Value, queries: impl FnOnce() + Send) {
+    let (done, is_done) = mpsc::channel();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            queries();
+            let _ = done.send(());
+        });
+        let returned = is_done.recv_timeout(PATIENCE);
+        library.say(healthy).unwrap();
+        returned.expect("no query waits for the call that hangs");
+    });
+}
+
 #[test]
 fn a_driver_that_hangs_costs_one_deadline_and_is_asked_again_once_it_answers() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
     let deadline = Duration::from_secs(2);
-    let nvml = open_within(&library, deadline).unwrap();
+    let mut nvml = open_within(&library, deadline).unwrap();
     let mut hanging = script.clone();
     hanging["hangs"] = json!(["nvmlDeviceGetTemperatureV"]);
     library.say(&hanging).unwrap();
@@ -269,19 +283,18 @@ fn a_driver_that_hangs_costs_one_deadline_and_is_asked_again_once_it_answers() {
         ["GPU-1", "GPU-2"].map(condition),
         [DeviceCondition::Unknown; 2]
     );
-    let begun = Instant::now();
-    for _ in 0..100 {
-        assert_eq!(condition("GPU-1"), DeviceCondition::Unknown);
+    // From here on, a query that waited at all would wait until the hang ends.
+    nvml.deadline = Duration::from_secs(3_600);
+    returns_during_hang(&library, &script, || {
+        assert_eq!(
+            sample_of(&nvml, "GPU-1").condition,
+            DeviceCondition::Unknown
+        );
         assert_eq!(
             nvml.processes(BTreeSet::from(["GPU-1".to_owned()])),
             Some(vec![])
         );
-    }
-    assert!(
-        begun.elapsed() < deadline,
-        "nobody waits for an answer that is overdue"
-    );
-    library.say(&script).unwrap();
+    });
     await_answer(&nvml, "GPU-1");
 }
 
@@ -298,14 +311,14 @@ fn a_board_that_hangs_blinds_no_other_and_its_own_error_is_heard() {
     let sick = sample_of(&nvml, "GPU-1");
     assert_eq!(sick.condition, DeviceCondition::Silent);
     assert_eq!(sick.errors, BTreeMap::from([(119, 1)]));
-    let begun = Instant::now();
-    for _ in 0..10 {
-        let well = sample_of(&nvml, "GPU-2");
-        assert_eq!(well.value(Q::Power), Some(350.5));
-        assert_eq!(sample_of(&nvml, "GPU-1").errors, sick.errors);
-    }
-    assert!(begun.elapsed() < deadline, "nobody waits for it again");
-    library.say(&script).unwrap();
+    returns_during_hang(&library, &script, || {
+        // So many that waiting for the board in each query would look like a hang.
+        for _ in 0..50 {
+            let well = sample_of(&nvml, "GPU-2");
+            assert_eq!(well.value(Q::Power), Some(350.5));
+            assert_eq!(sample_of(&nvml, "GPU-1").errors, sick.errors);
+        }
+    });
     await_answer(&nvml, "GPU-1");
 }
 

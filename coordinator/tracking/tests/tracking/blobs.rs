@@ -219,8 +219,7 @@ enum Fault {
 
 #[test]
 fn a_disk_that_fails_under_load_loses_no_blob_without_saying_which() {
-    let name = "blobs::a_disk_that_fails_under_load_loses_no_blob_without_saying_which";
-    if let Some(disk) = small_disk(name, 256) {
+    if let Some(disk) = small_disk(256) {
         for fault in [Fault::Full, Fault::ReadOnly, Fault::Cut, Fault::Changed] {
             fail(&disk, fault);
         }

@@ -217,9 +217,8 @@ async fn an_sqlite_that_its_disk_damages_under_load_names_what_is_lost() {
 }
 
 #[tokio::test]
-async fn a_postgresql_that_its_disk_damages_under_load_names_what_is_lost() {
-    let suite = "the tracking store on a PostgreSQL whose disk damages it";
-    let Some(server) = Postgres::start(suite) else {
+async fn disk_damage_under_load_is_reported_on_postgres() {
+    let Some(server) = Postgres::start() else {
         return;
     };
     for table in ["chunk", "audit"] {

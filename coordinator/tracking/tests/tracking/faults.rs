@@ -3,9 +3,9 @@
 
 use crate::place::{Place, on_each_database};
 use crate::{append, numbered, points_line};
-use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::{AuditFilter, Database, Tracking, TrackingError};
-use platform_e2e::{Answer, Load, Postgres, small_disk};
+use platform_e2e::{Answer, Load, Postgres, host, skip, small_disk};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use std::io::Write as _;
 use std::path::Path;
 use tempfile::TempDir;
@@ -139,8 +139,7 @@ pub fn fill(file: &Path) {
 
 #[test]
 fn a_disk_that_fills_and_is_freed_again_costs_nothing_that_was_acknowledged() {
-    let name = "faults::a_disk_that_fills_and_is_freed_again_costs_nothing_that_was_acknowledged";
-    if let Some(disk) = small_disk(name, 64) {
+    if let Some(disk) = small_disk(64) {
         fill_and_free(&disk);
     }
 }
@@ -170,19 +169,22 @@ async fn fill_and_free(disk: &Path) {
 }
 
 #[test]
-fn a_postgresql_whose_disk_fills_costs_nothing_that_was_acknowledged() {
-    let name = "faults::a_postgresql_whose_disk_fills_costs_nothing_that_was_acknowledged";
-    if let Some(disk) = small_disk(name, 256) {
+fn a_full_disk_loses_nothing_acknowledged_on_postgres() {
+    if !Postgres::require() {
+        return;
+    }
+    // PostgreSQL refuses to run as root, and an unprivileged user namespace has no other user.
+    if !host::is_root() {
+        return skip("needs root");
+    }
+    if let Some(disk) = small_disk(256) {
         fill_under_postgres(&disk);
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn fill_under_postgres(disk: &Path) {
-    let suite = "the tracking store on a PostgreSQL whose disk fills";
-    let Some(server) = Postgres::start_in(suite, disk) else {
-        return;
-    };
+    let server = Postgres::start_in(disk);
     let database = Database::postgres(&server.database()).unwrap();
     let tracking = Tracking::open(&database).await.unwrap();
     let load = sending(&tracking, async |load| {
@@ -220,7 +222,8 @@ async fn a_database_file_that_was_cut_is_told_of_and_shows_no_part_as_the_whole(
 }
 
 #[tokio::test]
-async fn connections_that_end_in_the_middle_of_transactions_cost_nothing_that_was_acknowledged() {
+async fn connections_that_end_in_the_middle_of_transactions_cost_nothing_that_was_acknowledged_on_postgres()
+ {
     // Waits for a transaction, and ends it with its connection.
     const CUT: &str = "DO $$ DECLARE is_cut boolean; BEGIN \
          WHILE is_cut IS NOT TRUE LOOP \

@@ -5,8 +5,8 @@ use crate::audit::audit_after;
 use crate::place::Place;
 use crate::{ana, points_line, steps};
 use bytes::Bytes;
-use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::{Database, Tracking, TrackingError};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use proptest::prelude::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -89,7 +89,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 25, ..ProptestConfig::default() })]
 
     #[test]
-    fn two_leaders_that_export_one_outbox_and_are_killed_neither_lose_nor_double_a_record(
+    fn two_leaders_that_export_one_outbox_and_are_killed_neither_lose_nor_double_a_record_on_postgres(
         leaders in [leader(), leader()],
     ) {
         let Some(place) = Place::postgres() else {
@@ -139,7 +139,7 @@ async fn send(members: &[Tracking; 2], run: &str, writer: &str, line: impl Fn(u6
 }
 
 #[tokio::test]
-async fn journals_sent_through_two_members_at_once_are_stored_once_and_in_order() {
+async fn journals_sent_through_two_members_at_once_are_stored_once_and_in_order_on_postgres() {
     let Some(place) = Place::postgres() else {
         return;
     };

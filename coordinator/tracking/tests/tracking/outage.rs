@@ -2,12 +2,11 @@
 
 use crate::{append, found, newest, numbered, points_line, steps};
 use coordinator_tracking::{Database, Tracking, TrackingError};
+use futures::FutureExt as _;
 use futures::future::join_all;
 use platform_e2e::Postgres;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-const SUITE: &str = "the tracking store while PostgreSQL restarts";
 
 /// Between two questions, so that those who answer have the processor.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -38,9 +37,9 @@ async fn beside(server: &Arc<Postgres>, act: fn(&Postgres)) {
 }
 
 #[tokio::test]
-async fn a_database_that_restarts_under_load_loses_nothing_and_nobody_else_restarts() {
+async fn a_database_that_restarts_under_load_loses_nothing_and_nobody_else_restarts_on_postgres() {
     const RECORDS: u64 = 1_500;
-    let Some(server) = Postgres::start(SUITE).map(Arc::new) else {
+    let Some(server) = Postgres::start().map(Arc::new) else {
         return;
     };
     let database = Database::postgres(&server.database()).unwrap();
@@ -83,8 +82,9 @@ async fn a_database_that_restarts_under_load_loses_nothing_and_nobody_else_resta
 }
 
 #[tokio::test]
-async fn a_coordinator_starts_while_the_database_is_away_but_not_with_a_wrong_password() {
-    let Some(server) = Postgres::start(SUITE).map(Arc::new) else {
+async fn a_coordinator_starts_while_the_database_is_away_but_not_with_a_wrong_password_on_postgres()
+{
+    let Some(server) = Postgres::start().map(Arc::new) else {
         return;
     };
     let url = server.database();
@@ -92,17 +92,15 @@ async fn a_coordinator_starts_while_the_database_is_away_but_not_with_a_wrong_pa
     let tracking = Tracking::open(&Database::postgres(&url).unwrap())
         .await
         .unwrap();
-    let began = Instant::now();
     let refused = append(&tracking, "w-1", &points_line(1, "a", 0, 1)).await;
     assert!(
         matches!(refused, Err(TrackingError::Unavailable(_))),
         "{refused:?}"
     );
-    assert!(found(&tracking, &newest(1, None)).await.is_err());
-    assert!(
-        began.elapsed() < Duration::from_secs(1),
-        "who asks while it is known to be away need not wait"
-    );
+    // While the outage is known, a read fails at its first poll and a write gets the same stored error:
+    // neither waits for a connection.
+    let read = found(&tracking, &newest(1, None)).now_or_never();
+    assert_eq!(read.expect("the read does not wait").err(), refused.err());
     beside(&server, Postgres::resume).await;
     when_back(async || append(&tracking, "w-1", &points_line(1, "a", 0, 1)).await).await;
     assert_eq!(steps(&tracking, "a").await, [0]);

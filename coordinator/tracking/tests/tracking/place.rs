@@ -6,8 +6,6 @@ use sqlx::{Connection as _, PgConnection, SqliteConnection};
 use std::path::PathBuf;
 use tempfile::TempDir;
 
-const SUITE: &str = "the tracking store on PostgreSQL";
-
 /// A database that one test has to itself.
 pub enum Place {
     Sqlite(TempDir),
@@ -19,9 +17,10 @@ impl Place {
         Some(Self::Sqlite(tempfile::tempdir().unwrap()))
     }
 
-    /// None where there is no PostgreSQL: the test is skipped by name.
+    /// None where there is no PostgreSQL: the test is skipped. Tests that call this have `on_postgres` in
+    /// their names, by which `scripts/test` selects them.
     pub fn postgres() -> Option<Self> {
-        let server = Postgres::shared(SUITE)?;
+        let server = Postgres::shared()?;
         Some(Self::Postgres(server.database()))
     }
 
@@ -106,7 +105,7 @@ impl Session {
 impl Drop for Place {
     fn drop(&mut self) {
         if let Self::Postgres(url) = self
-            && let Some(server) = Postgres::shared(SUITE)
+            && let Some(server) = Postgres::shared()
         {
             server.remove(url);
         }

@@ -4,8 +4,8 @@ use crate::audit::audit_after;
 use crate::place::Place;
 use crate::{ana, append, found, newest, points_line, steps};
 use bytes::Bytes;
-use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::TrackingError;
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use sqlx::AssertSqlSafe;
 
 const MANUAL: &str = include_str!("../../../../docs/maintain.md");
@@ -36,7 +36,7 @@ fn manual(block: usize, record: u64) -> AssertSqlSafe<String> {
 }
 
 #[tokio::test]
-async fn books_older_than_their_cluster_go_on_without_what_was_lost_and_say_so() {
+async fn books_older_than_their_cluster_go_on_without_what_was_lost_and_say_so_on_postgres() {
     let Some(place) = Place::postgres() else {
         return;
     };
@@ -55,7 +55,7 @@ async fn books_older_than_their_cluster_go_on_without_what_was_lost_and_say_so()
 }
 
 #[tokio::test]
-async fn books_are_cut_back_to_what_the_cluster_knows_and_nothing_tracked_is_lost() {
+async fn books_are_cut_back_to_what_the_cluster_knows_and_nothing_tracked_is_lost_on_postgres() {
     let Some(place) = Place::postgres() else {
         return;
     };

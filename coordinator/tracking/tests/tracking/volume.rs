@@ -4,6 +4,7 @@ use crate::place::{Place, on_each_database};
 use crate::{append, points_line};
 
 on_each_database!(
+    a_million_points_are_read_thinned_in_memory_that_does_not_grow_with_them,
     a_point_at_a_time_does_not_leave_a_row_a_point,
     short_chunks_are_merged_when_they_fill_a_small_one,
 );
@@ -18,15 +19,10 @@ fn peak_kib() -> u64 {
         .unwrap()
 }
 
-/// One database after the other: what is measured is of the whole process.
-#[tokio::test]
-async fn a_million_points_are_read_thinned_in_memory_that_does_not_grow_with_them() {
-    for place in [Place::sqlite(), Place::postgres()].into_iter().flatten() {
-        read_a_million_points(place).await;
-    }
-}
-
-async fn read_a_million_points(place: Place) {
+async fn a_million_points_are_read_thinned_in_memory_that_does_not_grow_with_them(place: Place) {
+    // One database at a time, because peak memory is measured for the whole process.
+    static SERIAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _serial = SERIAL.lock().await;
     let tracking = place.open().await;
     let (records, each) = (25_u64, 40_000_u64);
     for at in 0..records {

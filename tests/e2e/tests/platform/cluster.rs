@@ -1,7 +1,7 @@
 //! Three coordinators as processes: what they acknowledge outlives any one of them, and who may speak to
 //! them is decided by them.
 
-use platform_e2e::{Cluster, Postgres, eventually, finish};
+use platform_e2e::{Cluster, Postgres, eventually, finish, skip_part};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -28,7 +28,10 @@ pub fn state(cluster: &Cluster, run: &str) -> Option<String> {
 
 #[test]
 fn every_acknowledged_run_survives_the_kill_of_each_leader_and_runs_and_is_charged_once() {
-    let server = Postgres::start("e2e the books of three coordinators");
+    let server = Postgres::is_installed().then(Postgres::start).flatten();
+    if server.is_none() {
+        skip_part("the ledger check", "no PostgreSQL");
+    }
     let database = server.as_ref().map(Postgres::database);
     let mut cluster = Cluster::start_on(3, database.clone());
     cluster.join_node("node-7", "4xA100-80G");

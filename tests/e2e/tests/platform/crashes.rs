@@ -8,8 +8,8 @@ use crate::secrets::set_by_pipe;
 use fake_nvml::Driver;
 use platform_e2e::engine::path_with;
 use platform_e2e::platform::finish;
-use platform_e2e::wait::{eventually, skip};
-use platform_e2e::{Engine, Options, Platform};
+use platform_e2e::wait::eventually;
+use platform_e2e::{Engine, Options, Platform, host, require_docker, skip_part};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -506,20 +506,6 @@ fn on_part(spec: &mut Value) {
     spec["gpu_memory_mib"] = 1_000.into();
 }
 
-fn has_engine() -> bool {
-    let found = Command::new("docker")
-        .args(["image", "inspect", IMAGE])
-        .output();
-    let is_there = found.is_ok_and(|found| found.status.success());
-    if !is_there {
-        skip(
-            "crashes of the agent around containers",
-            "no engine, or tests/images/build has not run",
-        );
-    }
-    is_there
-}
-
 /// One in how many places is tried. All of them take ten minutes: `CRASH_SEED=all`.
 const ONE_IN: u64 = 5;
 
@@ -540,14 +526,20 @@ fn of(place: &str, seed: u64) -> u64 {
 
 #[test]
 fn an_agent_that_dies_anywhere_leaves_every_run_to_end_exactly_once() {
+    let has_docker = host::has_docker() && require_docker();
+    if !has_docker {
+        skip_part("the container crash points", "no Docker daemon");
+    } else if !host::is_root() {
+        skip_part("the crash point coverage check", "needs root");
+    }
+    let registry = has_docker.then(|| Registry::start(None));
+    let registry = registry.as_ref();
     let platform = Platform::start_with(Options {
         devices: vec!["none".to_owned()],
         ..Options::default()
     });
     fs::create_dir(platform.folder().join("marks")).expect("a folder");
     set_by_pipe(&platform, "HF_TOKEN");
-    let registry = has_engine().then(|| Registry::start(None));
-    let registry = registry.as_ref();
     let gpu = Gpu::new();
     let first = Node::new(&platform, &gpu, 0, registry, None);
     // Each with the work in which an agent first comes to it.
@@ -585,7 +577,7 @@ fn an_agent_that_dies_anywhere_leaves_every_run_to_end_exactly_once() {
         places.extend(new.map(|place| (place.to_owned(), work)));
     }
     // Who may not make control groups comes to fewer.
-    if registry.is_some() && rustix::process::geteuid().is_root() {
+    if registry.is_some() && host::is_root() {
         let reached = |deed: &String| {
             let ending = format!(" {deed}#1");
             places.iter().any(|(place, _)| place.ends_with(&ending))
@@ -686,9 +678,8 @@ fn an_agent_that_dies_as_somebody_reads_a_log_costs_neither_the_run_nor_a_word()
 fn an_agent_that_dies_as_a_container_gets_its_part_of_a_gpu_leaves_it_to_end_exactly_once() {
     let gpu = Gpu::new();
     make_toolkit(gpu.programs.path());
-    let engine = match Engine::start_with(gpu.programs.path()) {
-        Ok(engine) => engine,
-        Err(why) => return skip("crashes of the agent around GPUs of containers", &why),
+    let Some(engine) = Engine::start_with(gpu.programs.path()) else {
+        return;
     };
     let platform = Platform::start_with(Options {
         devices: vec!["none".to_owned()],

@@ -5,8 +5,8 @@ use fake_nvml::Driver;
 use platform_e2e::engine::path_with;
 use platform_e2e::http::Http;
 use platform_e2e::ports::free_address;
-use platform_e2e::wait::{eventually, eventually_within, skip};
-use platform_e2e::{Options, Platform, SecondNode};
+use platform_e2e::wait::eventually;
+use platform_e2e::{Options, Platform, SecondNode, host, skip};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -163,8 +163,11 @@ impl Drop for Stranger {
 fn the_end_of_a_run_is_told_once_nothing_is_left_that_could_hold_its_gpu() {
     let name = format!("/sys/fs/cgroup/freezer/lingers-{}", std::process::id());
     let group = Path::new(&name);
-    if let Err(error) = std::fs::create_dir(group) {
-        return skip("e2e what a run leaves on its GPU", &error.to_string());
+    if !host::is_root() {
+        return skip("needs root");
+    }
+    if std::fs::create_dir(group).is_err() {
+        return skip("no cgroup v1 freezer");
     }
     let rig = Rig::with(&[board(1)]);
     let ended = rig.platform.folder().join("ended");
@@ -382,11 +385,12 @@ fn a_run_that_crashes_because_of_its_device_is_tried_again_as_if_it_had_not_fail
 
 #[test]
 fn a_device_that_a_stranger_computes_on_is_given_to_no_run() {
+    if !host::is_root() {
+        return skip("needs root");
+    }
     let rig = Rig::with(&[board(1), board(2)]);
     let stranger = Command::new("sleep").arg("1000").uid(NOBODY).spawn();
-    let Ok(stranger) = stranger.map(Stranger) else {
-        return skip("a stranger on a device", "only root can be somebody else");
-    };
+    let stranger = Stranger(stranger.expect("a process of another user"));
     let used = json!([{"process": stranger.0.id(), "memory_mib": 500}]);
     rig.say(&[with_processes(1, used), board(2)]);
     let words = eventually("the node tells of the stranger", || {
@@ -530,21 +534,27 @@ fn an_agent_that_starts_again_while_the_driver_hangs_is_heard_before_its_runs_ar
     });
     let driver = driver(&[], &[board(1)]);
     let mut node = SecondNode::join_with_driver("node-2", &platform, driver.folder());
-    let spec =
-        json!({"name": "lives", "command": ["sleep", "1000"], "gpus": 1, "tags": {"team": "nlp"}});
+    let [ping, pong] = ["ping", "pong"].map(|name| platform.folder().join(name));
+    let script = r#"until [ -e "$0" ]; do sleep 0.05; done; touch "$1"; exec sleep 1000"#;
+    let command = json!(["sh", "-c", script, ping, pong]);
+    let spec = json!({"name": "lives", "command": command, "gpus": 1, "tags": {"team": "nlp"}});
     let run = platform.submit("lives", &spec);
     platform.wait_for(&run, &["running"]);
     let hangs = json!({"devices": [board(1)], "hangs": ["nvmlInit_v2"]});
     driver.say(&hangs).expect("written");
     node.restart();
     let restarted = Instant::now();
-    // The lease is of 30 s, and the node's own watchdog stops them a few seconds before.
-    eventually_within(Duration::from_secs(20), "it is heard again", || {
+    eventually("it is heard again", || {
         let nodes = platform.http().get("/v1/nodes");
         let mut nodes = nodes["nodes"].as_array()?.iter();
         let node = nodes.find(|one| one["name"] == node.name())?;
         let heard_ago = Duration::from_millis(node["heard_ago_ms"].as_u64()?);
         (heard_ago < restarted.elapsed()).then_some(())
+    });
+    // Had the heartbeat come too late for the lease, the watchdog would have killed the run.
+    std::fs::write(&ping, "").expect("written");
+    eventually("the run responds or has been lost", || {
+        (pong.exists() || platform.run(&run)["state"] != "running").then_some(())
     });
     let run = platform.run(&run);
     let attempts = run["attempts"].as_array().map(Vec::len);
@@ -711,12 +721,12 @@ fn a_node_whose_driver_is_of_two_versions_takes_no_runs_says_so_and_loses_none()
 
 #[test]
 fn a_node_whose_container_toolkit_an_image_could_abuse_takes_no_runs_and_says_so() {
+    if !host::has_docker() {
+        return skip("no Docker daemon");
+    }
     let text = "#!/bin/sh\necho 'NVIDIA Container Toolkit CLI version 1.16.2'\n";
     let (rig, _programs) = Rig::with_program(driver(&[], &[board(1)]), "nvidia-ctk", text, &[]);
     let node = || rig.platform.http().get("/v1/nodes")["nodes"][0].clone();
-    if !node()["runtimes"].to_string().contains("docker") {
-        return skip("GPUs of containers", "no engine");
-    }
     let reason = eventually("the node takes nothing", || {
         let node = node();
         (node["state"] == "unfit")

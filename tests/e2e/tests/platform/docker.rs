@@ -2,7 +2,7 @@
 
 use crate::retries::SAVES_WHEN_WARNED;
 use platform_e2e::platform::finish;
-use platform_e2e::{Engine, Options, Platform, eventually, skip};
+use platform_e2e::{Engine, Options, Platform, eventually, require_docker};
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -47,17 +47,14 @@ impl Drop for Registry {
     }
 }
 
-/// A platform whose node runs containers, and the image to run; otherwise the test is skipped by name.
-pub fn with_engine(name: &str) -> Option<Platform> {
-    with_engine_and(name, &[])
+/// A platform whose node runs containers, and the image to run. `None`: the test is skipped.
+pub fn with_engine() -> Option<Platform> {
+    with_engine_and(&[])
 }
 
 /// The same, with more arguments of `platform up`.
-fn with_engine_and(name: &str, arguments: &[&str]) -> Option<Platform> {
-    let builder = concat!(env!("CARGO_MANIFEST_DIR"), "/../images/build");
-    let built = finish(&mut Command::new(builder));
-    if built.code != 0 {
-        skip(name, built.stderr.lines().last().unwrap_or("no image"));
+fn with_engine_and(arguments: &[&str]) -> Option<Platform> {
+    if !require_docker() {
         return None;
     }
     let platform = Platform::start_with(Options {
@@ -66,10 +63,7 @@ fn with_engine_and(name: &str, arguments: &[&str]) -> Option<Platform> {
     });
     let node = platform.http().get("/v1/nodes");
     let runtimes = node["nodes"][0]["runtimes"].as_array().unwrap().clone();
-    if !runtimes.iter().any(|runtime| runtime == "docker") {
-        skip(name, "the node offers no docker runtime");
-        return None;
-    }
+    assert!(runtimes.contains(&json!("docker")), "{node:#}");
     Some(platform)
 }
 
@@ -84,8 +78,7 @@ pub fn let_fetch_packages(platform: &Platform) {
 
 #[test]
 fn a_node_that_takes_containers_alone_wants_an_image_until_there_is_one_for_all() {
-    let name = "e2e a_node_that_takes_containers_alone";
-    let Some(platform) = with_engine_and(name, &["--containers-only"]) else {
+    let Some(platform) = with_engine_and(&["--containers-only"]) else {
         return;
     };
     let run = |more: &[&str]| {
@@ -114,7 +107,7 @@ fn a_node_that_takes_containers_alone_wants_an_image_until_there_is_one_for_all(
 
 #[test]
 fn a_container_that_asked_for_it_is_warned_before_its_time_limit_and_saves() {
-    let Some(platform) = with_engine("e2e a_container_that_asked_for_it_is_warned") else {
+    let Some(platform) = with_engine() else {
         return;
     };
     let folder = platform.code("warned", &[("train.py", SAVES_WHEN_WARNED)]);
@@ -138,7 +131,7 @@ fn a_container_that_asked_for_it_is_warned_before_its_time_limit_and_saves() {
 
 #[test]
 fn what_a_run_in_a_container_requires_is_installed_on_its_image() {
-    let Some(platform) = with_engine("e2e what_a_run_in_a_container_requires") else {
+    let Some(platform) = with_engine() else {
         return;
     };
     let_fetch_packages(&platform);
@@ -150,10 +143,6 @@ fn what_a_run_in_a_container_requires_is_installed_on_its_image() {
         platform.cli_in(&folder, &[&asked[..], more, &["train.py"]].concat())
     };
     let first = run(&[]);
-    if first.code != 0 && first.stderr.contains("index cannot be reached") {
-        skip("e2e what_a_run_in_a_container_requires", "no package index");
-        return;
-    }
     assert!(
         first
             .expect(0)
@@ -168,7 +157,7 @@ fn what_a_run_in_a_container_requires_is_installed_on_its_image() {
 
 #[test]
 fn a_run_with_an_image_is_logged_tracked_and_exits_as_a_process_does() {
-    let Some(platform) = with_engine("e2e a_run_with_an_image") else {
+    let Some(platform) = with_engine() else {
         return;
     };
     let script = r#"
@@ -222,7 +211,7 @@ raise SystemExit(9)
 
 #[test]
 fn an_image_that_cannot_be_had_says_whether_it_is_missing_or_refused_or_its_registry_is_away() {
-    let Some(platform) = with_engine("e2e an_image_that_cannot_be_had") else {
+    let Some(platform) = with_engine() else {
         return;
     };
     let (open, private) = (Registry::start(None), Registry::start(Some("nlp:s3cret")));
@@ -244,9 +233,8 @@ fn an_image_that_cannot_be_had_says_whether_it_is_missing_or_refused_or_its_regi
 
 #[test]
 fn a_run_whose_engine_is_restarted_is_tried_again_and_not_taken_for_done() {
-    let mut engine = match Engine::start() {
-        Ok(engine) => engine,
-        Err(why) => return skip("e2e a_run_whose_engine_is_restarted", &why),
+    let Some(mut engine) = Engine::start() else {
+        return;
     };
     let mut platform = Platform::start_with(Options {
         environment: vec![("DOCKER_HOST".to_owned(), engine.address())],
@@ -301,9 +289,8 @@ fn a_run_whose_engine_is_restarted_is_tried_again_and_not_taken_for_done() {
 
 #[test]
 fn a_node_whose_engine_was_away_takes_runs_again_by_itself_also_when_it_was_cordoned_for_that() {
-    let mut engine = match Engine::start() {
-        Ok(engine) => engine,
-        Err(why) => return skip("e2e a_node_whose_engine_was_away", &why),
+    let Some(mut engine) = Engine::start() else {
+        return;
     };
     let platform = Platform::start_with(Options {
         environment: vec![("DOCKER_HOST".to_owned(), engine.address())],
@@ -334,9 +321,8 @@ fn a_node_whose_engine_was_away_takes_runs_again_by_itself_also_when_it_was_cord
 
 #[test]
 fn an_engine_that_comes_after_the_agent_is_found_without_a_restart() {
-    let mut engine = match Engine::start() {
-        Ok(engine) => engine,
-        Err(why) => return skip("e2e an_engine_that_comes_after_the_agent", &why),
+    let Some(mut engine) = Engine::start() else {
+        return;
     };
     engine.stop();
     let platform = Platform::start_with(Options {
@@ -377,10 +363,8 @@ with tarfile.open(fileobj=sys.stdout.buffer, mode="w|") as archive:
 
 #[test]
 fn an_agent_that_dies_while_it_removes_old_images_costs_no_run_and_the_next_removes_them() {
-    let name = "e2e an_agent_that_dies_while_it_removes_old_images";
-    let engine = match Engine::start() {
-        Ok(engine) => engine,
-        Err(why) => return skip(name, &why),
+    let Some(engine) = Engine::start() else {
+        return;
     };
     let address = engine.address();
     let host = ("DOCKER_HOST", address.as_str());

@@ -2,7 +2,7 @@
 //! workload, Ctrl-C, a full disk, a clock that jumps, a log that is no text.
 
 use platform_e2e::platform::{code, finish, signal};
-use platform_e2e::{Options, Platform, SecondNode, eventually, skip};
+use platform_e2e::{Options, Platform, SecondNode, eventually, host, skip};
 use rustix::process::Signal;
 use serde_json::json;
 use std::io::Read;
@@ -277,13 +277,14 @@ fn a_log_without_a_newline_and_with_escapes_is_kept_whole_and_shown_harmless() {
 
 #[test]
 fn a_full_disk_is_said_clearly_and_nothing_acknowledged_is_lost() {
+    if !require_mounts() {
+        return;
+    }
     let small = tempfile::Builder::new()
         .prefix("platform-e2e-disk-")
         .tempdir()
         .unwrap();
-    let Some(_unmount) = small_disk("e2e a_full_disk", small.path()) else {
-        return;
-    };
+    let _unmount = small_disk(small.path());
     let mut platform = Platform::start_with(Options {
         data: Some(small.path().join("data")),
         ..Options::default()
@@ -330,20 +331,24 @@ fn a_full_disk_is_said_clearly_and_nothing_acknowledged_is_lost() {
     drop(platform);
 }
 
-/// Mounts a file system that can be filled; otherwise the test is skipped by name.
-fn small_disk(test: &str, folder: &Path) -> Option<Unmount> {
-    let name = format!("{test} (a small file system to fill)");
-    if !rustix::process::geteuid().is_root() {
-        skip(&name, "only root can mount one");
-        return None;
+/// Whether the test can mount file systems. If not, reports it as skipped.
+fn require_mounts() -> bool {
+    let can_mount = host::can_mount();
+    if !can_mount {
+        skip(match host::is_root() {
+            true => "no mount namespaces",
+            false => "needs root",
+        });
     }
+    can_mount
+}
+
+/// Mounts a file system that can be filled.
+fn small_disk(folder: &Path) -> Unmount {
     let mut mount = Command::new("mount");
     mount.args(["-t", "tmpfs", "-o", "size=160m", "tmpfs"]);
-    if finish(mount.arg(folder)).code != 0 {
-        skip(&name, "mount is not permitted here");
-        return None;
-    }
-    Some(Unmount(folder.to_owned()))
+    finish(mount.arg(folder)).expect(0);
+    Unmount(folder.to_owned())
 }
 
 /// Leaves no byte free.
@@ -368,12 +373,13 @@ impl Drop for Unmount {
 
 #[test]
 fn a_node_whose_disk_is_full_says_so_takes_nothing_new_and_loses_no_run() {
+    if !require_mounts() {
+        return;
+    }
     let platform = Platform::start();
     let folder = platform.folder().join("small");
     std::fs::create_dir(&folder).unwrap();
-    let Some(_unmount) = small_disk("e2e a_node_whose_disk_is_full", &folder) else {
-        return;
-    };
+    let _unmount = small_disk(&folder);
     let _node = SecondNode::join_as("small", &platform, &platform.url(), "small", "1xT4-16G");
     let go = platform.folder().join("go");
     let spec = |name: &str, script: String| {

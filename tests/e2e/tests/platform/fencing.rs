@@ -3,7 +3,9 @@
 
 use platform_e2e::platform::{finish, signal};
 use platform_e2e::random::Random;
-use platform_e2e::{Exclusive, Options, Platform, Proxy, SecondNode, Way, eventually, skip};
+use platform_e2e::{
+    Exclusive, Options, Platform, Proxy, SecondNode, Way, eventually, require_docker,
+};
 use rustix::process::Signal;
 use serde_json::json;
 use std::process::Command;
@@ -61,11 +63,8 @@ fn a_run_is_gone_from_a_node_that_is_cut_off_dead_or_hung_before_it_starts_elsew
 
 #[test]
 fn a_container_is_gone_from_a_node_whose_agent_is_dead_before_its_run_starts_elsewhere() {
-    let name = "e2e a_container_is_gone_from_a_node";
-    let builder = concat!(env!("CARGO_MANIFEST_DIR"), "/../images/build");
-    let built = finish(&mut Command::new(builder));
-    if built.code != 0 {
-        return skip(name, built.stderr.lines().last().unwrap_or("no image"));
+    if !require_docker() {
+        return;
     }
     let platform = platform();
     // By its name the container is found among those of other tests.

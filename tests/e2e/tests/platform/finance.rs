@@ -1,7 +1,7 @@
 //! A month as finance gets it: in several time zones, over a change of daylight saving, and judged by the FOCUS validator.
 
 use crate::guardrails::refused;
-use platform_e2e::{Finished, Options, Platform, binary, eventually, finish, skip};
+use platform_e2e::{Finished, Options, Platform, binary, eventually, finish, skip_part};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -281,10 +281,7 @@ fn a_member_sees_only_the_own_tenant(platform: &Platform) {
 fn validate(files: &[PathBuf]) {
     let python = root().join("target/focus-validator/bin/python");
     if !root().join("target/focus-validator/installed").exists() {
-        return skip(
-            "the FOCUS validator",
-            "scripts/install-focus-validator has not installed it",
-        );
+        return skip_part("the FOCUS validation", "no FOCUS validator");
     }
     let mut command = Command::new(python);
     command

@@ -105,23 +105,15 @@ for name, asked, answers in [
 #[test]
 fn a_model_of_each_framework_answers_by_url_as_it_did_where_it_was_trained() {
     let files = [("train.py", TRAIN), ("requirements.txt", REQUIREMENTS)];
-    answer_by_url(
-        "models of real frameworks",
-        &start(Vec::new()),
-        &[],
-        &files,
-        4,
-    );
+    answer_by_url(&start(Vec::new()), &[], &files, 4);
 }
 
 #[test]
 fn a_network_of_pytorch_and_one_of_transformers_answer_by_url_as_they_did_where_they_were_trained()
 {
-    let suite = "models of PyTorch and Transformers";
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/torch");
     if !folder.is_dir() {
-        skip(suite, "no PyTorch; see scripts/install-torch");
-        return;
+        return skip("no PyTorch");
     }
     // Beside what this machine names already; pip parts them by spaces, uv by commas.
     let with = |name: &str, between: &str| {
@@ -137,7 +129,7 @@ fn a_network_of_pytorch_and_one_of_transformers_answer_by_url_as_they_did_where_
         ("train.py", TRAIN_TORCH),
         ("requirements.txt", TORCH_REQUIREMENTS),
     ];
-    answer_by_url(suite, &platform, &[], &files, 2);
+    answer_by_url(&platform, &[], &files, 2);
 }
 
 /// A network of Keras, computed by TensorFlow.
@@ -171,7 +163,7 @@ fn a_network_of_tensorflow_answers_by_url_as_it_did_where_it_was_trained() {
         ("train.py", TRAIN_KERAS),
         ("requirements.txt", "tensorflow-cpu\n"),
     ];
-    answer_by_url("a model of TensorFlow", &start(Vec::new()), &[], &files, 1);
+    answer_by_url(&start(Vec::new()), &[], &files, 1);
 }
 
 /// Three of them, small enough for a test that builds an image for each.
@@ -202,8 +194,7 @@ with platform.training_run(name="iris") as run:
 
 #[test]
 fn models_of_three_frameworks_are_served_in_containers_that_the_platform_builds() {
-    let suite = "models of real frameworks in containers";
-    let Some(platform) = with_engine(suite) else {
+    let Some(platform) = with_engine() else {
         return;
     };
     let_fetch_packages(&platform);
@@ -218,7 +209,7 @@ fn models_of_three_frameworks_are_served_in_containers_that_the_platform_builds(
             "scikit-learn\nskops\nxgboost-cpu\nlightgbm\n",
         ),
     ];
-    answer_by_url(suite, &platform, &["--image", IMAGE], &files, 3);
+    answer_by_url(&platform, &["--image", IMAGE], &files, 3);
     let runs = platform.http().get("/v1/runs?limit=100");
     for run in runs["runs"].as_array().unwrap() {
         assert_eq!(run["spec"]["image"], IMAGE, "{run:#}");
@@ -238,21 +229,10 @@ fn start(mut environment: Vec<(String, String)>) -> Platform {
 }
 
 /// Trains in a run that is asked for with `more`, deploys each model that it registers, and asks each what the script asked it.
-fn answer_by_url(
-    suite: &str,
-    platform: &Platform,
-    more: &[&str],
-    files: &[(&str, &str)],
-    models: usize,
-) {
+fn answer_by_url(platform: &Platform, more: &[&str], files: &[(&str, &str)], models: usize) {
     let folder = platform.code("project", files);
     let asked = [&["run", "--tag", "team=botany"][..], more, &["train.py"]].concat();
     let trained = platform.cli_in(&folder, &asked);
-    if trained.code != 0 && trained.stderr.contains("requirements") {
-        // The only step that needs the index; a model cannot be blamed for it.
-        skip(suite, "their packages cannot be installed here");
-        return;
-    }
     let expected: Vec<Value> = trained
         .expect(0)
         .lines()

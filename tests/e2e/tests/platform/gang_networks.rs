@@ -1,7 +1,7 @@
 //! Members of a gang in containers, on two machines with an engine each: they speak over a network that nobody else
 //! is in, and that is gone with them, wherever their agents die meanwhile.
 
-use platform_e2e::{Cluster, eventually, skip};
+use platform_e2e::{Cluster, Engine, eventually};
 
 /// The first member listens until it is told that it is over; the other says so once there is a file. What `nc` reads
 /// stays open, or it would hang up before it has heard anything.
@@ -105,15 +105,14 @@ fn ends_well(cluster: &Cluster, run: &str) {
 
 #[test]
 fn a_gang_in_containers_speaks_over_a_network_that_nobody_else_is_in() {
-    let name = "e2e a_gang_in_containers_speaks";
-    let mut cluster = match Cluster::start_apart() {
-        Ok(cluster) => cluster,
-        Err(why) => return skip(name, &why),
+    if !Engine::require() {
+        return;
+    }
+    let Some(mut cluster) = Cluster::start_apart() else {
+        return;
     };
     for node in ["node-1", "node-2"] {
-        if let Err(why) = cluster.join_node_with_engine(node, "2xA100-80G") {
-            return skip(name, &why);
-        }
+        cluster.join_node_with_engine(node, "2xA100-80G");
     }
     knows_its_link(&cluster);
     meets_without_containers(&cluster);

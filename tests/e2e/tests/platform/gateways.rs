@@ -4,7 +4,7 @@
 use crate::deployments::{ROWS, script};
 use platform_e2e::platform::signal;
 use platform_e2e::ports::free_address;
-use platform_e2e::{Cluster, Http, Postgres, eventually, finish, skip};
+use platform_e2e::{Cluster, Http, Postgres, eventually, finish};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -102,7 +102,7 @@ fn nodes(cluster: &Cluster) -> Option<Vec<String>> {
 
 #[test]
 fn no_request_fails_while_a_node_is_drained_gateways_restart_and_the_leader_dies() {
-    let Some(server) = Postgres::start("a served model on the nodes of a cluster") else {
+    let Some(server) = Postgres::start() else {
         return;
     };
     let mut cluster = Cluster::start_on(3, Some(server.database()));
@@ -119,14 +119,9 @@ fn no_request_fails_while_a_node_is_drained_gateways_restart_and_the_leader_dies
         (cluster.cli(&["models", "show", "flowers"]).code == 0).then_some(())
     });
     let mut gateways = Gateways::start(&cluster);
-    let deployed = cluster.cli(&["deploy", "flowers", "--production"]);
-    if deployed.code != 0 && deployed.stderr.contains("requirements") {
-        return skip(
-            "a served model on the nodes of a cluster",
-            "its packages cannot be installed here",
-        );
-    }
-    deployed.expect(0);
+    cluster
+        .cli(&["deploy", "flowers", "--production"])
+        .expect(0);
 
     let (answered, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let (addresses, token) = (gateways.addresses, cluster.token().to_owned());

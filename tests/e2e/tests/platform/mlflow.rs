@@ -1,7 +1,6 @@
 //! A script that speaks to MLflow and knows nothing of the platform.
 
 use platform_e2e::Platform;
-use platform_e2e::wait::skip;
 use serde_json::Value;
 use std::fs;
 
@@ -33,13 +32,6 @@ fn a_script_of_mlflow_runs_as_it_is_and_its_model_is_served() {
     let packages = "mlflow-skinny\npandas\ncloudpickle\n";
     fs::write(folder.join("requirements.txt"), packages).expect("requirements");
     let trained = platform.cli_in(&folder, &["run", "--tag", "team=growth", "train.py"]);
-    if trained.code != 0 && trained.stderr.contains("requirements") {
-        skip(
-            "a script of MLflow",
-            "its packages cannot be installed here",
-        );
-        return;
-    }
     trained.expect(0);
 
     let find = [

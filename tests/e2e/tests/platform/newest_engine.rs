@@ -2,9 +2,9 @@
 
 use crate::devices::{Rig, board, driver};
 use crate::gpu_containers::make_toolkit;
-use platform_e2e::Engine;
 use platform_e2e::platform::finish;
-use platform_e2e::wait::{eventually, skip};
+use platform_e2e::small_disk::rerun;
+use platform_e2e::{Engine, eventually};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -29,31 +29,17 @@ fn specify_devices(folder: &Path) {
 
 #[test]
 fn containers_have_their_gpus_by_cdi_their_caps_by_the_driver_and_outlive_the_engine() {
-    let name = "newest_engine::containers_have_their_gpus_by_cdi_their_caps_by_the_driver_and_outlive_the_engine";
-    if let Err(why) = Engine::has_newest() {
-        return skip("e2e newest engine", &why);
+    if !Engine::require_newest() {
+        return;
     }
     if std::env::var_os(INSIDE).is_none() {
-        let test = std::env::current_exe().expect("this program");
         let mut inside = Command::new("unshare");
-        inside.args(["--mount", "sh", "-c", MOUNT]).arg(test);
-        inside.args(["--exact", name, "--nocapture"]);
-        let ended = finish(inside.env(INSIDE, "1"));
-        let skipped = ended
-            .stdout
-            .lines()
-            .find(|line| line.starts_with("skipped: "));
-        println!("{}", skipped.unwrap_or_default());
-        assert_eq!(ended.code, 0, "{}{}", ended.stdout, ended.stderr);
-        return;
+        return rerun(inside.args(["--mount", "sh", "-c", MOUNT]).env(INSIDE, "1"));
     }
     let folder = tempfile::tempdir().expect("a folder");
     make_toolkit(folder.path());
     specify_devices(folder.path());
-    let mut engine = match Engine::start_newest(folder.path(), folder.path()) {
-        Ok(engine) => engine,
-        Err(why) => return skip("e2e newest engine", &why),
-    };
+    let mut engine = Engine::start_newest(folder.path(), folder.path());
     let mut rig = Rig::start(
         driver(&[], &[board(1), board(2)]),
         Some(folder.path()),

@@ -1,7 +1,7 @@
 //! A notebook is executed as it is, and the executed notebook is kept. The first run installs what
-//! executes notebooks, so it is skipped by name where nothing can be installed.
+//! executes notebooks, so it needs a package index.
 
-use platform_e2e::{Platform, skip};
+use platform_e2e::Platform;
 
 const NOTEBOOK: &str = r##"{
  "cells": [
@@ -17,12 +17,6 @@ fn a_notebook_runs_as_it_is_and_the_executed_one_is_kept() {
     let platform = Platform::start();
     let folder = platform.code("notebook", &[("explore.ipynb", NOTEBOOK)]);
     let run = platform.cli_in(&folder, &["run", "--tag", "team=nlp", "explore.ipynb"]);
-    if run.code == 125 || run.stderr.contains("requirements") && run.code != 0 {
-        return skip(
-            "e2e a_notebook_runs_as_it_is",
-            "nbclient cannot be installed here",
-        );
-    }
     assert!(run.expect(0).contains("six times seven is 42"), "{run:?}");
     let to = platform.folder().join("fetched");
     platform

@@ -1,6 +1,6 @@
 //! Notifications from real coordinators to receivers that these tests start on loopback.
 
-use platform_e2e::{Cluster, Options, Platform, eventually, finish, skip};
+use platform_e2e::{Cluster, Options, Platform, eventually, finish};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -163,17 +163,9 @@ fn make_certificate(folder: &Path) {
 fn a_run_that_fails_is_told_by_mail_and_chat_over_tls_and_no_secret_is_shown_or_stored() {
     let mut platform = Platform::prepare(Options::default());
     let folder = platform.folder().to_owned();
-    let install = "-m pip install --quiet --no-compile --target packages aiosmtpd";
-    if finish(
-        Command::new("python3")
-            .args(words(install))
-            .current_dir(&folder),
-    )
-    .code
-        != 0
-    {
-        return skip("notifications by mail", "aiosmtpd cannot be installed here");
-    }
+    let install = "-m pip install --quiet --no-cache-dir --no-compile --target packages aiosmtpd";
+    let mut python = Command::new("python3");
+    finish(python.args(words(install)).current_dir(&folder)).expect(0);
     make_certificate(&folder);
     let (mailbox, chat) = (
         Receiver::start(&folder, "smtp", PASSWORD),

@@ -2,7 +2,7 @@
 
 use crate::docker::IMAGE;
 use platform_e2e::platform::signal;
-use platform_e2e::{Platform, eventually, skip};
+use platform_e2e::{Platform, eventually, require_docker};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -215,18 +215,15 @@ fn a_killed_pipeline_goes_on_where_it_was_catches_errors_of_steps_and_takes_its_
 
 #[test]
 fn a_pipeline_and_its_steps_run_in_containers() {
+    if !require_docker() {
+        return;
+    }
     let platform = Platform::start();
     let source = COUNTING.replace("@step(gpus=1)", "@step");
     let folder = platform.code(
         "letters",
         &[("letters.py", &source), ("words.txt", "bb ab")],
     );
-    let has_image = std::process::Command::new("docker")
-        .args(["image", "inspect", IMAGE])
-        .output();
-    if !has_image.is_ok_and(|answer| answer.status.success()) {
-        return skip("a pipeline in containers", "no engine with the test images");
-    }
     let arguments = [
         "pipelines",
         "run",

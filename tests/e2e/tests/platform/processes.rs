@@ -197,7 +197,7 @@ fn a_node_is_cordoned_drained_and_used_again() {
 
 #[test]
 fn while_the_database_is_away_runs_go_on_and_its_books_are_whole_when_it_is_back() {
-    let Some(server) = Postgres::start("e2e while_the_database_is_away_runs_go_on") else {
+    let Some(server) = Postgres::start() else {
         return;
     };
     let database = server.database();

@@ -3,12 +3,11 @@
 
 use crate::pipelines::steps;
 use platform_e2e::ports::free_address;
-use platform_e2e::{Cluster, Http, Postgres, eventually, finish, skip};
+use platform_e2e::{Cluster, Http, Postgres, eventually, finish};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Child;
 
-const NAME: &str = "retraining by itself";
 /// Sizes above a border are large. The best of three borders is deployed.
 const NIGHTLY: &str = r#"
 import json
@@ -98,7 +97,7 @@ fn next_pipeline(cluster: &Cluster, after: &Value, mut ask: impl FnMut()) -> Val
 
 #[test]
 fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_leader_dies() {
-    let Some(server) = Postgres::start(NAME) else {
+    let Some(server) = Postgres::start() else {
         return;
     };
     let mut cluster = Cluster::start_on(3, Some(server.database()));
@@ -143,12 +142,6 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
     };
     in_project(&["pipelines", "run"]).expect(0);
     let first = read(&cluster, &["pipelines", "show", "nightly"]);
-    if first["decisions"][0]["reason"]
-        .as_str()
-        .is_some_and(|why| why.contains("requirements"))
-    {
-        return skip(NAME, "the model server's packages cannot be installed here");
-    }
     assert_eq!(
         first["decisions"],
         json!([{"model": "churn", "version": 1, "outcome": "production"}])

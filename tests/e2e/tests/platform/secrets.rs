@@ -63,7 +63,7 @@ fn a_secret_reaches_the_script_that_asked_for_it_and_is_nowhere_else() {
 
 #[test]
 fn a_tenant_of_which_an_administrator_says_why_may_change_the_files_of_its_images() {
-    let Some(platform) = with_engine("e2e a_tenant_of_which_an_administrator_says_why") else {
+    let Some(platform) = with_engine() else {
         return;
     };
     let asked = ["run", "--tag", "team=nlp", "--image", IMAGE, "--", "touch"];

@@ -5,7 +5,7 @@ use crate::devices::unusual_machines;
 use fake_nvml::Driver;
 use platform_e2e::platform::{finish, signal};
 use platform_e2e::wait::eventually;
-use platform_e2e::{Options, Platform, binary, skip};
+use platform_e2e::{Options, Platform, binary, host, skip};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -216,8 +216,8 @@ fn the_units_are_what_systemd_takes_and_as_closed_as_is_said() {
         let mut command = Command::new("systemd-analyze");
         command.args(arguments).arg(unit).output()
     };
-    if analyze(&["--version"], Path::new("")).is_err() {
-        return skip("systemd units", "no systemd-analyze");
+    if !host::has_program("systemd-analyze") {
+        return skip("no systemd-analyze");
     }
     let folder = tempfile::tempdir().expect("a folder");
     let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/systemd");
@@ -320,6 +320,14 @@ fn a_launcher_makes_room_for_the_groups_of_runs_in_the_one_that_its_service_mana
         command.args(["--mount", "sh", "-c", script, &group]);
         command
     };
+    if !host::is_root() {
+        return skip("needs root");
+    }
+    let probed = finish(apart(LEFT_A_GROUP).arg("true"));
+    finish(&mut apart(REMOVE_GROUP));
+    if probed.code != 0 {
+        return skip("no cgroup v2");
+    }
     let mut launcher = apart(LEFT_A_GROUP)
         .arg(binary())
         .args(["launcher", "--service", "--socket"])
@@ -337,15 +345,7 @@ fn a_launcher_makes_room_for_the_groups_of_runs_in_the_one_that_its_service_mana
     let _ = launcher.kill();
     let ended = launcher.wait().expect("it ends");
     let removed = finish(&mut apart(REMOVE_GROUP));
-    match taken {
-        Err(why) if why.code() != Some(0) => {
-            return skip(
-                "e2e groups of runs",
-                "no tree of version 2 can be mounted here",
-            );
-        }
-        taken => assert_eq!(taken, Ok(format!("/sys/fs/cgroup/{group}")), "{ended}"),
-    }
+    assert_eq!(taken, Ok(format!("/sys/fs/cgroup/{group}")), "{ended}");
     let own = own.expect("it lived");
     assert!(own.contains(&format!("0::/{group}/launcher\n")), "{own}");
     removed.expect(0);

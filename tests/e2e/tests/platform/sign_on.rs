@@ -3,7 +3,7 @@
 mod browser;
 
 use browser::{Browser, Page, parameter, with_parameter};
-use platform_e2e::{Finished, Platform, eventually, finish, skip};
+use platform_e2e::{Finished, Platform, eventually, finish, host, skip};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -33,8 +33,13 @@ fn provider_folder() -> PathBuf {
     static INSTALL: Once = Once::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sign-on");
     INSTALL.call_once(|| {
-        let npm =
-            |arguments: &[&str]| finish(Command::new("npm").args(arguments).current_dir(&folder));
+        // npm would write its cache and logs into the home folder.
+        let cache = tempfile::tempdir().unwrap();
+        let npm = |arguments: &[&str]| {
+            let mut npm = Command::new("npm");
+            npm.env("npm_config_cache", cache.path());
+            finish(npm.args(arguments).current_dir(&folder))
+        };
         if npm(&["ls", "--all"]).code != 0 {
             npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).expect(0);
         }
@@ -43,9 +48,9 @@ fn provider_folder() -> PathBuf {
 }
 
 impl Company {
-    fn start(test: &str) -> Option<Self> {
-        if Command::new("npm").arg("--version").output().is_err() {
-            skip(test, "no Node.js");
+    fn start() -> Option<Self> {
+        if !host::has_program("node") || !host::has_program("npm") {
+            skip("no Node.js");
             return None;
         }
         let platform = Platform::start();
@@ -180,7 +185,7 @@ fn assert_refused(page: &Page, why: &str) {
 
 #[test]
 fn people_log_in_by_console_browser_and_device_code_and_nobody_takes_a_name() {
-    let Some(mut company) = Company::start("logins through a provider") else {
+    let Some(mut company) = Company::start() else {
         return;
     };
     let policy = company.admin("policy show");
@@ -246,7 +251,7 @@ fn people_log_in_by_console_browser_and_device_code_and_nobody_takes_a_name() {
 
 #[test]
 fn a_stolen_state_nonce_code_or_redirect_is_refused() {
-    let Some(mut company) = Company::start("stolen parts of a login") else {
+    let Some(mut company) = Company::start() else {
         return;
     };
     company.employ("2", "eve", &["vision"]);
@@ -308,7 +313,7 @@ fn a_stolen_state_nonce_code_or_redirect_is_refused() {
 
 #[test]
 fn access_follows_the_provider_through_a_group_change_an_outage_and_a_departure() {
-    let Some(mut company) = Company::start("renewal of sign-on") else {
+    let Some(mut company) = Company::start() else {
         return;
     };
     let (mut console, _) = company.in_console("1");

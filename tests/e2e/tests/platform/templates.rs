@@ -2,7 +2,6 @@
 
 use platform_e2e::Platform;
 use platform_e2e::platform::finish;
-use platform_e2e::wait::skip;
 use serde_json::Value;
 use std::fs;
 
@@ -31,13 +30,6 @@ fn a_new_project_is_trained_served_and_asked_in_four_commands() {
     again.expect(2);
 
     let trained = platform.cli_in(&folder, &["run", "--dev"]);
-    if trained.code != 0 && trained.stderr.contains("requirements") {
-        skip(
-            "a project from a template",
-            "its packages cannot be installed here",
-        );
-        return;
-    }
     trained.expect(0);
     let deployed = platform.cli_in(&folder, &["deploy"]);
     assert!(deployed.expect(0).contains("my-churn/v1"), "{deployed:?}");

@@ -1,8 +1,7 @@
 //! A cluster of an earlier release, upgraded one member at a time as docs/maintain.md says.
 
 use crate::cluster::{state, submit};
-use platform_e2e::platform::binary;
-use platform_e2e::{Cluster, Postgres, eventually};
+use platform_e2e::{Cluster, Postgres, binary, eventually};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
@@ -51,7 +50,7 @@ fn verified(cluster: &Cluster) {
 fn a_cluster_is_upgraded_one_member_at_a_time_with_runs_alive_and_the_audit_whole() {
     let earlier = std::env::var_os("PLATFORM_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("PLATFORM_EARLIER names the program of an earlier release");
-    let server = Postgres::start("an upgrade").expect("PostgreSQL, for the audit in one place");
+    let server = Postgres::start().expect("PostgreSQL, for the audit in one place");
     let mut cluster = Cluster::start_earlier(&earlier, 3, Some(server.database()));
     cluster.join_node("node-1", "2xA100-80G");
     cluster.join_node("node-2", "2xA100-80G");

@@ -178,7 +178,7 @@ fn a_run_is_entered_by_its_owner_alone_and_the_audit_tells_of_it() {
 
 #[test]
 fn a_run_in_a_container_is_entered_within_it() {
-    let Some(platform) = with_engine("e2e a_run_in_a_container_is_entered") else {
+    let Some(platform) = with_engine() else {
         return;
     };
     let (run, port) = listen(&platform, "serve", json!({"image": IMAGE}));

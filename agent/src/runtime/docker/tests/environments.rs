@@ -81,7 +81,7 @@ fn store(node: &Node, content: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_runs_that_require_the_same_share_one_image_that_is_built_once() {
-    let Some(mut node) = Node::open("environment image").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let text = node.nothing();
@@ -126,7 +126,7 @@ async fn two_runs_that_require_the_same_share_one_image_that_is_built_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_run_installs_itself_it_can_use_at_once() {
-    let Some(mut node) = Node::open("pip in a run").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let script = include_str!("late.py");
@@ -140,7 +140,7 @@ async fn what_a_run_installs_itself_it_can_use_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_installed_has_no_more_memory_than_its_run() {
-    let Some(node) = Node::open("memory of a build").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     let mut small = node.requiring(1, &node.nothing());
@@ -167,7 +167,7 @@ fn made(name: &str, instructions: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whatever_an_image_has_run_while_packages_are_installed_can_make_nobody_root() {
-    let Some(node) = Node::open("rights of an installer").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     // Python itself runs this before all else.
@@ -192,7 +192,7 @@ async fn whatever_an_image_has_run_while_packages_are_installed_can_make_nobody_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_an_image_that_has_commands_for_every_build_nothing_is_installed() {
-    let Some(node) = Node::open("image with ONBUILD").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     let image = made("commanding", "ONBUILD RUN id\n");
@@ -209,7 +209,7 @@ async fn on_an_image_that_has_commands_for_every_build_nothing_is_installed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_installed_is_told_in_the_installers_words_and_blames_the_spec() {
-    let Some(node) = Node::open("environment that cannot be built").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     let absent = Arc::new(node.requiring(1, "--no-index\nnothing-of-the-kind==1\n"));
@@ -250,12 +250,10 @@ fn registry(login: Option<&str>) -> (Child, String) {
 async fn what_one_node_has_built_another_pulls_and_without_a_registry_builds() {
     let (mut serving, address) = registry(None);
     let shared = images(Some(format!("{address}/team")));
-    let Some(one) = Node::open_with("environments of a registry", shared.clone()).await else {
+    let Some(one) = Node::open_with(shared.clone()).await else {
         return;
     };
-    let other = Node::open_with("environments of a registry", shared)
-        .await
-        .unwrap();
+    let other = Node::open_with(shared).await.unwrap();
     let text = one.nothing();
     let built = Arc::new(one.requiring(1, &text));
     assert_eq!(builds(&one.told(&built).await.unwrap()), 1);
@@ -297,10 +295,10 @@ async fn a_private_image_is_pulled_by_who_logged_in_also_from_a_registry_that_is
         logins: Some(file),
         ..images(None)
     };
-    let Some(node) = Node::open_with("private images", known).await else {
+    let Some(node) = Node::open_with(known).await else {
         return;
     };
-    let stranger = Node::open("private images").await.unwrap();
+    let stranger = Node::open().await.unwrap();
     let repository = format!("{address}/team/busy");
     let image = format!("{repository}:1");
     let engine = &node.runtime.shared.engine;
@@ -326,7 +324,7 @@ async fn a_private_image_is_pulled_by_who_logged_in_also_from_a_registry_that_is
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_that_moves_means_what_its_registry_has_now_and_while_it_is_away_what_is_here() {
-    let Some(node) = Node::open("moving names").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     let (mut serving, address) = registry(None);

@@ -36,13 +36,13 @@ fn may_lock_memory() -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_exception_opens_one_door_and_is_told_with_the_run() {
-    let Some(mut node) = Node::open("exceptions").await else {
-        return;
-    };
-    if !Path::new("/sys/class/net/docker0").exists() {
-        skip("exceptions", "the engine has no bridge");
+    if !require_docker() {
         return;
     }
+    if !Path::new("/sys/class/net/docker0").exists() {
+        return skip("no Docker bridge");
+    }
+    let mut node = Node::open().await.unwrap();
     let adapter = Path::new("/dev/infiniband/uverbs0");
     let mut table = vec![
         (None, "tried\n"),
@@ -58,11 +58,10 @@ async fn an_exception_opens_one_door_and_is_told_with_the_run() {
         let made = make.arg(adapter).args(["c", "231", "192"]).status();
         assert!(made.unwrap().success());
         table.push((Some("infiniband"), "infiniband\ntried\n"));
+    } else if adapter.exists() {
+        skip_part("the InfiniBand case", "has an InfiniBand adapter");
     } else {
-        skip(
-            "InfiniBand",
-            "there is an adapter, or no right to lock memory",
-        );
+        skip_part("the InfiniBand case", "needs CAP_SYS_RESOURCE");
     }
     for (run, (exception, opened)) in (1..).zip(table) {
         let mut attempt = node.shell(run, TRY_DOORS);
@@ -84,7 +83,7 @@ async fn an_exception_opens_one_door_and_is_told_with_the_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_reads_its_secrets_and_the_engine_never_hears_of_them() {
-    let Some(mut node) = Node::open("secrets").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let script = "exec 2>/dev/null; cat $PLATFORM_SECRETS/HF_TOKEN; echo; ls /run/secrets; env | grep -c [s]3cret; \
@@ -109,15 +108,12 @@ async fn a_container_reads_its_secrets_and_the_engine_never_hears_of_them() {
 struct Scratch(TempDir);
 
 impl Scratch {
-    /// None where this user may mount nothing.
-    fn mount() -> Option<Self> {
-        let folder = tempfile::tempdir_in("/var/cache").ok()?;
+    fn mount() -> Self {
+        let folder = tempfile::tempdir_in("/var/cache").unwrap();
         let mut mount = std::process::Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "nosuid,size=1m", "scratch"]);
-        let mounted = mount.arg(folder.path()).status();
-        mounted
-            .is_ok_and(|status| status.success())
-            .then_some(Self(folder))
+        assert!(mount.arg(folder.path()).status().unwrap().success());
+        Self(folder)
     }
 }
 
@@ -130,10 +126,15 @@ impl Drop for Scratch {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_reads_the_folders_that_its_node_names_and_writes_only_where_it_may() {
-    let test = "folders of the node";
-    let (Ok(data), Some(scratch)) = (tempfile::tempdir_in("/var/cache"), Scratch::mount()) else {
-        return skip(test, "nothing can be mounted in /var/cache");
-    };
+    if !require_docker() {
+        return;
+    }
+    if !host::can_mount() {
+        return skip("needs root");
+    }
+    // The product refuses to bind the temporary folders into containers.
+    let data = tempfile::tempdir_in("/var/cache").unwrap();
+    let scratch = Scratch::mount();
     let (data, scratch) = (data.path(), scratch.0.path());
     let bind = |folder: &Path, is_writable| Bind {
         folder: folder.to_owned(),
@@ -144,9 +145,7 @@ async fn a_container_reads_the_folders_that_its_node_names_and_writes_only_where
         private: Vec::new(),
     };
     let shown = binds(vec![bind(data, false), bind(scratch, true)]);
-    let Some(mut node) = Node::open_showing(test, shown).await else {
-        return;
-    };
+    let mut node = Node::open_showing(shown).await.unwrap();
     fs::write(data.join("digits.csv"), "1,2,3\n").unwrap();
     let script = format!(
         "cat {data}/digits.csv; rm {data}/digits.csv 2>/dev/null || echo kept; echo mine > {scratch}/model",
@@ -166,9 +165,7 @@ async fn a_container_reads_the_folders_that_its_node_names_and_writes_only_where
     node.close().await;
 
     let anywhere = binds(vec![bind(data, true)]);
-    let node = Node::open_showing(test, anywhere)
-        .await
-        .expect("it was there");
+    let node = Node::open_showing(anywhere).await.expect("it was there");
     let refused = node.prepare(&Arc::new(node.shell(1, "true"))).await;
     let why = refused.unwrap_err();
     assert!(why.node_fault && why.message.contains("nosuid"), "{why}");

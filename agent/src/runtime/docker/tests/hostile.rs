@@ -7,7 +7,7 @@ const MEMORY_MIB: u64 = 2_048;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hostile_workload_comes_no_further_than_its_own_folders_and_its_limits() {
-    let Some(mut node) = Node::open("hostile workload").await else {
+    let Some(mut node) = Node::open().await else {
         return;
     };
     let neighbour = node.shell(2, "true");
@@ -33,12 +33,16 @@ async fn a_hostile_workload_comes_no_further_than_its_own_folders_and_its_limits
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_listens_in_a_container_is_reached_by_its_node_and_by_no_other_container() {
-    let Some(mut node) = Node::open("containers apart").await else {
+    if !require_docker() {
         return;
-    };
-    if !Path::new("/sys/class/net/docker0").exists() || !rustix::process::geteuid().is_root() {
-        return skip("containers apart", "no bridge, or no right to change it");
     }
+    if !host::is_root() {
+        return skip("needs root");
+    }
+    if !Path::new("/sys/class/net/docker0").exists() {
+        return skip("no Docker bridge");
+    }
+    let mut node = Node::open().await.unwrap();
     let listen = "import socket\n\
         door = socket.create_server(('', 8000))\n\
         print('listens', flush=True)\n\
@@ -75,7 +79,7 @@ async fn what_listens_in_a_container_is_reached_by_its_node_and_by_no_other_cont
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_tells_the_loader_what_to_load_is_refused_before_it_starts() {
-    let Some(node) = Node::open("loader variables").await else {
+    let Some(node) = Node::open().await else {
         return;
     };
     let mut attempt = node.shell(1, "true");

@@ -1,0 +1,38 @@
+//! Reports skipped tests. Rust's test harness counts a test that returns early as passed, so
+//! `scripts/test_summary.py` counts these lines instead.
+//!
+//! A test may skip only on a precondition that it checks without running the product; see [`crate::host`].
+//! Reasons are fixed strings, because CI compares them with a list.
+
+use std::cell::Cell;
+use std::io::Write as _;
+
+/// Reports that the current test does not run. Call it on the test's own thread.
+pub fn skip(reason: &str) {
+    thread_local! {
+        static REPORTED: Cell<bool> = const { Cell::new(false) };
+    }
+    // A property test gets here once per case.
+    if !REPORTED.replace(true) {
+        report(&format!("test {}", test_name()), reason);
+    }
+}
+
+/// Reports that the current test runs without one of its parts.
+pub fn skip_part(part: &str, reason: &str) {
+    report(&format!("{part} of {}", test_name()), reason);
+}
+
+/// The full name of the current test. The harness gives it to the test's thread.
+pub fn test_name() -> String {
+    let thread = std::thread::current();
+    thread.name().expect("a test's own thread").to_owned()
+}
+
+fn report(what: &str, reason: &str) {
+    // The harness would capture `eprintln!`, and may be in the middle of a line. A single write keeps
+    // the lines of parallel tests apart.
+    let line = format!("\nskipped: {what} ({reason})\n");
+    let written = std::io::stderr().write_all(line.as_bytes());
+    written.expect("stderr is writable");
+}
