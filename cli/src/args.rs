@@ -40,27 +40,27 @@ use crate::commands::sync::Sync;
 use crate::commands::templates::Templates;
 use crate::commands::tenants::Tenants;
 use crate::global::Global;
-use clap::{Args, Parser, Subcommand};
+use crate::overview;
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
 const AFTER: &str = "\
-Start here:
-  platform up                               everything on this machine, no GPU needed: add --devices 2xA100-80G
-  platform start                            a first model behind a URL, step by step
-  platform run train.py                     run a script on a GPU, watch it, get its exit code
-  platform ps                               what runs and what waits
-  platform deploy NAME --production         serve a model that a run has registered
-  platform cost --by team                   what it cost
-  platform help \"how do I ...\"              search the docs
+Examples:
+  platform up --devices 2xA100-80G    # start with simulated GPUs
+  platform start                      # train and deploy a first model
+  platform run train.py               # run a script on a GPU
+  platform deploy NAME --production   # serve a registered model
+  platform cost --by team             # see what it cost
+  platform help \"how do I ...\"        # search the docs
 
-`platform COMMAND --help` has examples. Every command takes --json.";
+Run `platform COMMAND --help` for the options and examples of a command.";
 
-/// Run machine learning on your own GPUs: submit, watch, register, and see what it cost.
+/// Train and serve machine-learning models on your own GPUs, and track the cost.
 #[derive(Debug, Parser)]
 #[command(
     name = "platform",
     version,
     after_help = AFTER,
-    max_term_width = 100,
+    max_term_width = 80,
     subcommand_required = true,
     arg_required_else_help = true,
     disable_help_subcommand = true
@@ -74,143 +74,148 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// What to do.
+/// The definition of the command line, with its commands grouped in the help.
+pub fn definition() -> clap::Command {
+    overview::with_groups(Cli::command())
+}
+
+/// What to do. Each visible command also needs a group in `overview.rs`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Lead a newcomer to a first model behind a URL, step by step
+    /// Train and deploy a first model, step by step
     Start(Start),
-    /// Start a project from a template: code, sample data and tests that work at once
+    /// Create a project from a template
     New(New),
-    /// Which templates there are; check your company's own
+    /// List and check project templates
     #[command(subcommand)]
     Templates(Templates),
-    /// Run a script, a notebook or a command on the platform, and watch it
+    /// Run a script, notebook or command and follow its output
     Run(Box<RunArgs>),
-    /// List, show, follow, cancel, explain, compare or wait for runs
+    /// List, inspect, compare and cancel runs
     #[command(subcommand)]
     Runs(Runs),
-    /// What runs and what waits (short for `runs list`)
+    /// List runs (short for `runs list`)
     Ps(runs::List),
-    /// Print or follow the log of a run (short for `runs logs`)
+    /// Print or follow a run's log (short for `runs logs`)
     Logs(Logs),
-    /// Stop runs (short for `runs cancel`)
+    /// Cancel runs (short for `runs cancel`)
     Stop(Cancel),
-    /// Start a shell or a command beside a live run, as the run sees its machine
+    /// Open a shell or run a command inside a running run
     Exec(Exec),
-    /// Reach a port of a live run from here: a notebook, TensorBoard
+    /// Forward a local port to a running run
     PortForward(PortForward),
-    /// Python functions whose steps are runs: run, list, show, stop
+    /// Run and inspect Python pipelines
     #[command(subcommand)]
     Pipelines(Pipelines),
-    /// Have a pipeline or a script start by itself: at times, on new data, on an alert
+    /// Run a pipeline or script on a schedule or trigger
     Schedule(Box<ScheduleArgs>),
-    /// Registered models and their versions; import, diff and compare them
+    /// List, import and compare registered models
     #[command(subcommand)]
     Models(Models),
-    /// Serve a registered model: try it, stage it, and bring it into production
+    /// Deploy a registered model to staging or production
     Deploy(Deploy),
-    /// What is served: show, scale, promote, roll back, stop
+    /// Inspect, scale, promote and roll back deployments
     #[command(subcommand)]
     Deployments(Deployments),
-    /// Ask a served model
+    /// Send a prediction request to a deployed model
     Predict(Predict),
-    /// Send true labels to a served classifier, which measures its live accuracy by them
+    /// Send true labels to measure a classifier's live accuracy
     Label(Label),
-    /// Models that drift or have lost accuracy, and schedules that have paused themselves
+    /// List drift alerts, accuracy alerts and paused schedules
     Alerts,
-    /// Get news by chat, e-mail or webhook: runs that end, budgets, approvals, drift, nodes
+    /// Manage chat, e-mail and webhook notifications
     #[command(subcommand)]
     Notifications(Notifications),
-    /// Releases that want a second person's word
+    /// Approve or deny releases
     #[command(subcommand)]
     Approvals(Approvals),
-    /// Files that runs have kept
+    /// List and download the artifacts of a run
     #[command(subcommand)]
     Artifacts(Artifacts),
-    /// What was spent, by team, project, user, model, tenant, run or month; files for finance
+    /// Report and export costs by team, project, user or run
     Cost(Cost),
-    /// How much of the GPUs' time is runs of the platform, and who uses them beside it
+    /// Report platform adoption and off-platform GPU use
     Adoption(Adoption),
-    /// The engineers whom the adoption report counts, and what is kept of you
+    /// Manage the engineers that the adoption report counts
     #[command(subcommand)]
     People(People),
-    /// Send what was tracked while no server was there
+    /// Upload tracking data that was recorded offline
     Sync(Sync),
     /// Search the docs, or ask the platform team
     Help(Help),
-    /// Office hours, tips, workshops and other events of the platform team
+    /// List and manage office hours, workshops and other events
     #[command(subcommand)]
     Calendar(Calendar),
-    /// What gets in people's way, by cause, and what they did next
+    /// Report the errors and obstacles that users run into
     Friction(Friction),
 
-    /// Start everything on this machine: coordinator, agent and store in one process
+    /// Start the whole platform on this machine
     Up(Up),
     /// Coordinator, agent or gateway alone.
     #[command(flatten)]
     Service(Service),
-    /// The small process that holds workloads while an agent restarts
+    /// Supervise workloads while the agent restarts
     #[command(hide = true)]
     Launcher(Launcher),
-    /// Say whether a service could start with a settings file, before it is told to take it
+    /// Validate the settings file of a service
     #[command(hide = true)]
     CheckSettings(CheckSettings),
 
-    /// The coordinators: who leads, who joins, who goes, and backups of what they hold
+    /// Manage coordinators, join tokens and backups
     #[command(subcommand)]
     Cluster(Cluster),
-    /// The machines, their devices, and taking them out of use
+    /// Inspect, cordon and drain nodes
     #[command(subcommand)]
     Nodes(Nodes),
-    /// Sets of like nodes
+    /// Manage node pools
     #[command(subcommand)]
     Pools(Pools),
-    /// Owners of quota
+    /// Manage tenants
     #[command(subcommand)]
     Tenants(Tenants),
-    /// How many GPUs each tenant is guaranteed in each pool
+    /// Show and set the GPU quotas of tenants
     #[command(subcommand)]
     Quotas(Quotas),
-    /// What tenants and projects may spend, and when that stops new runs
+    /// Manage spending limits for tenants and projects
     #[command(subcommand)]
     Budgets(Budgets),
-    /// What runs may read and nobody may see: tokens, keys
+    /// Manage the secrets that runs can read
     #[command(subcommand)]
     Secrets(Secrets),
-    /// Required cost tags, GPU-memory caps and prices
+    /// Show and set required tags, GPU memory caps and prices
     #[command(subcommand)]
     Policy(Policy),
 
-    /// Who changed what, and whether the telling was changed afterwards
+    /// Show and verify the audit log
     #[command(subcommand)]
     Audit(Audit),
-    /// What the scheduler and admission decided, and whether they would again
+    /// List and replay scheduling and admission decisions
     #[command(subcommand)]
     Decisions(Decisions),
-    /// Replay this platform's history, or traces, through its own scheduler
+    /// Simulate the scheduler on past runs or on a trace
     Simulate(Simulate),
 
-    /// Bring runs and models of another tracking server here
+    /// Import runs and models from MLflow
     #[command(subcommand)]
     Import(Import),
-    /// Open the console in the browser, logged in
+    /// Open the web console in a browser
     Open(Open),
-    /// Who the token belongs to and which platform answers
+    /// Show the current user and server
     Whoami,
-    /// Log in to a platform, by its sign-on provider or with a token
+    /// Log in with single sign-on, an invitation or a token
     Login(Login),
-    /// Print a link by which people join your team
+    /// Create an invitation link for your team
     Invite(Invite),
-    /// Forget the platform and the token
+    /// Remove the stored server address and token
     Logout,
-    /// Create, list and revoke tokens
+    /// Create, list and revoke API tokens
     #[command(subcommand)]
     Tokens(Tokens),
-    /// Let people log in through your company's identity provider
+    /// Configure single sign-on (OpenID Connect)
     #[command(subcommand)]
     SignOn(SignOn),
 
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     Completion(Completion),
     /// Print docs/reference/cli.md
     #[command(hide = true)]

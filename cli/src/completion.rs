@@ -1,16 +1,15 @@
 //! `platform completion` and the hidden command that writes the reference page: both read nothing
 //! but the command line's own definition.
 
-use crate::args::{Cli, Completion};
+use crate::args::{Completion, definition};
 use crate::commands::Outcome;
 use crate::failure::{EXIT_CODES, exit};
 use crate::output::Printer;
-use clap::CommandFactory;
 
 /// Prints the completion script of a shell.
 pub fn run(printer: &Printer, args: &Completion) -> Outcome {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "platform", &mut script);
+    clap_complete::generate(args.shell, &mut definition(), "platform", &mut script);
     printer.bytes(&script);
     Ok(exit::DONE)
 }
@@ -52,7 +51,7 @@ pub fn reference() -> String {
 pub fn helps() -> Vec<(String, String)> {
     let mut helps = Vec::new();
     // A fixed width, so that neither a terminal nor a test changes the page.
-    collect(Cli::command().term_width(100), "platform", &mut helps);
+    collect(definition().term_width(80), "platform", &mut helps);
     helps
 }
 
@@ -70,6 +69,6 @@ fn collect(mut command: clap::Command, path: &str, helps: &mut Vec<(String, Stri
         .filter(|nested| !nested.is_hide_set())
     {
         let path = format!("{path} {}", nested.get_name());
-        collect(nested.clone().term_width(100), &path, helps);
+        collect(nested.clone().term_width(80), &path, helps);
     }
 }

@@ -1,6 +1,6 @@
 //! Which function does which command, and the runtime that it needs.
 
-use crate::args::{Cli, Command};
+use crate::args::{Command, definition};
 use crate::commands::deployments::{self, deploy};
 use crate::commands::runs::{self, cancel, logs};
 use crate::commands::serve::args::{Agent, AgentVerb, Service};
@@ -18,7 +18,6 @@ use crate::completion;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::Printer;
-use clap::CommandFactory as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -52,7 +51,7 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Adoption(args) => ask(adoption::run(&client()?, printer, args)),
         Command::People(verb) => ask(people::run(&client()?, printer, verb)),
         Command::Sync(args) => ask(sync::run(global, printer, args)),
-        Command::Help(args) => ask(help::run(global, printer, args, Cli::command())),
+        Command::Help(args) => ask(help::run(global, printer, args, definition())),
         Command::Calendar(verb) => ask(calendar::run(&client()?, printer, verb)),
         Command::Friction(args) => ask(friction::run(&client()?, printer, args)),
 

@@ -10,29 +10,28 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// Heading of the flags that every command has.
-const EVERYWHERE: &str = "Everywhere";
+const HEADING: &str = "Global options";
 
 /// Flags of every command.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
-    /// Where the platform answers [default: what `platform up` or `login` wrote]
-    #[arg(long, global = true, env = "PLATFORM_URL", hide_env_values = true, value_name = "URL", help_heading = EVERYWHERE)]
+    /// Server URL [default: saved by `up` or `login`]
+    #[arg(long, global = true, env = "PLATFORM_URL", hide_env_values = true, value_name = "URL", help_heading = HEADING)]
     pub url: Option<String>,
-    /// Bearer token [default: what `platform up` or `login` wrote]
-    #[arg(long, global = true, env = "PLATFORM_TOKEN", hide_env_values = true, value_name = "TOKEN", help_heading = EVERYWHERE)]
+    /// Bearer token [default: saved by `up` or `login`]
+    #[arg(long, global = true, env = "PLATFORM_TOKEN", hide_env_values = true, value_name = "TOKEN", help_heading = HEADING)]
     pub token: Option<String>,
-    /// File that holds the token, which --token shows to everybody in the list of processes; `-` reads standard input, and
-    /// asks on a terminal
-    #[arg(long, global = true, value_name = "FILE", help_heading = EVERYWHERE)]
+    /// Read the token from a file, which keeps it out of the process list; `-` reads standard input or prompts
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub token_file: Option<PathBuf>,
-    /// Print JSON for programs: one document, or one line for each event of a stream
-    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    /// Print JSON: one document, or one line per event
+    #[arg(long, global = true, help_heading = HEADING)]
     pub json: bool,
-    /// Print only what was asked for: no notes, no progress
-    #[arg(long, short, global = true, help_heading = EVERYWHERE)]
+    /// Print only results, without notes or progress
+    #[arg(long, short, global = true, help_heading = HEADING)]
     pub quiet: bool,
     /// When to use colour; `auto` also respects NO_COLOR
-    #[arg(long, global = true, value_name = "WHEN", default_value = "auto", hide_possible_values = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, value_name = "WHEN", default_value = "auto", hide_possible_values = true, help_heading = HEADING)]
     pub color: Colour,
 }
 

@@ -61,6 +61,8 @@ fn every_flag_that_a_message_tells_to_type_is_one_of_its_command() {
     let (mut looked_at, mut wrong) = (0, Vec::new());
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a source is text");
+        // Long examples continue on the next line after a backslash.
+        let text = text.replace(" \\\\\n", " ");
         for (at, _) in text.match_indices("platform ") {
             let words = &text[at + "platform ".len()..];
             let end = words.find(['\n', '"', '`', ';', '\\', '(', ')']);

@@ -15,6 +15,7 @@ mod global;
 #[cfg(test)]
 mod hints;
 mod output;
+mod overview;
 mod pack;
 mod parse;
 mod priorities;
@@ -25,12 +26,12 @@ mod terminal;
 mod time_zone;
 
 use args::{Cli, Command};
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use output::{Colour, Printer};
 use std::process::ExitCode;
 
-/// Runs the command that the arguments of this process name, and returns its exit code.
-pub fn main() -> ExitCode {
+/// Runs the command that the arguments of this process name, and returns its exit code. `--version` prints `version`.
+pub fn main(version: &'static str) -> ExitCode {
     let arguments = match commands::settings::expand(std::env::args_os().collect()) {
         Ok(arguments) => arguments,
         Err(failure) => {
@@ -39,7 +40,13 @@ pub fn main() -> ExitCode {
         }
     };
     let note = |cause| friction::note(friction::command_name(&Cli::command(), &arguments), cause);
-    let cli = Cli::try_parse_from(&arguments).unwrap_or_else(|error| {
+    let mut definition = args::definition().version(version);
+    let parsed = definition
+        .try_get_matches_from_mut(&arguments)
+        .and_then(|mut matches| {
+            Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))
+        });
+    let cli = parsed.unwrap_or_else(|error| {
         if let Some(cause) = friction::cause_of_usage(error.kind()) {
             note(cause);
         }

@@ -7,6 +7,8 @@ pub mod audited;
 pub mod decided;
 pub mod escapes;
 pub mod graph;
+mod layout;
+pub mod markdown;
 mod paint;
 pub mod plan;
 pub mod plot;

@@ -23,9 +23,15 @@ use std::io::IsTerminal as _;
 
 const LOGIN_EXAMPLES: &str = "\
 Examples:
-  platform login 'https://one:7477/#invitation=…'            with the link of an invitation
-  platform login --url http://127.0.0.1:7477                 by the sign-on provider; without one, asks for the token
-  platform login --device                                    on a machine without a browser
+  # with the link of an invitation
+  platform login 'https://one:7477/#invitation=…'
+
+  # by the sign-on provider; without one, asks for the token
+  platform login --url http://127.0.0.1:7477
+
+  # on a machine without a browser
+  platform login --device
+
   platform login --url https://one:7477,https://two:7477 --authority FINGERPRINT
   platform login --url http://127.0.0.1:7477 --token-file token.txt";
 
@@ -57,13 +63,14 @@ pub struct Login {
 /// `platform tokens`.
 #[derive(Debug, Subcommand)]
 pub enum Tokens {
-    /// Every token, without its secret
+    /// List tokens, without their secrets
     List,
-    /// Make a token; its secret is shown this once
+    /// Create a token and print its secret once
     #[command(after_help = "\
 Examples:
   platform tokens create --user ada --tenant nlp
-  platform tokens create --user ci --tenant nlp --role member --ttl 365d --quiet > token.txt")]
+  platform tokens create --user ci --tenant nlp --role member --ttl 365d \\
+      --quiet > token.txt")]
     Create {
         /// User it speaks for
         #[arg(long, value_name = "USER")]
@@ -78,7 +85,7 @@ Examples:
         #[arg(long = "ttl", value_name = "TIME", value_parser = parse::duration_ms)]
         ttl_ms: Option<u64>,
     },
-    /// End a token now
+    /// Revoke a token immediately
     Revoke {
         /// Id, as `platform tokens list` shows it
         #[arg(value_name = "ID")]

@@ -14,9 +14,14 @@ use platform_proto::http::{AdoptionReport, FromBooks};
 
 const EXAMPLES: &str = "\
 Examples:
-  platform adoption                             the last 7 days, beside the 7 before
-  platform adoption --since 2026-11-01 --until 2026-12-01 --format csv > november.csv
-  platform adoption report                      the five figures of last week";
+  # the last 7 days, beside the 7 before
+  platform adoption
+
+  platform adoption --since 2026-11-01 --until 2026-12-01 --format csv \\
+      > november.csv
+
+  # the five figures of last week
+  platform adoption report";
 
 /// `platform adoption`.
 #[derive(Debug, Args)]
@@ -37,9 +42,9 @@ pub struct Adoption {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The weekly or quarterly report: five figures, their trends, and whom to talk to
+    /// Print the weekly or quarterly adoption report
     Report(report::Report),
-    /// Count deployments, experiments and requests for help that the platform cannot see
+    /// Record activity that took place outside the platform
     #[command(subcommand, after_help = note::EXAMPLES)]
     Note(note::Note),
 }

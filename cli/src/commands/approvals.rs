@@ -12,15 +12,15 @@ use platform_proto::http::{ApprovalList, ApprovalView, ConsentRequest, Deploymen
 /// `platform approvals`.
 #[derive(Debug, Subcommand)]
 pub enum Approvals {
-    /// What awaits a second person, and what was said
+    /// List pending and decided approval requests
     List,
-    /// All that one agrees to
+    /// Show the details of an approval request
     Show {
         /// Release: NAME/vN
         #[arg(value_name = "RELEASE", value_parser = serving::release)]
         release: (String, u64),
     },
-    /// Agree
+    /// Approve a release
     Approve {
         /// Release: NAME/vN
         #[arg(value_name = "RELEASE", value_parser = serving::release)]
@@ -29,7 +29,7 @@ pub enum Approvals {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Do not agree
+    /// Deny a release
     Deny {
         /// Release: NAME/vN
         #[arg(value_name = "RELEASE", value_parser = serving::release)]

@@ -19,18 +19,23 @@ use std::path::{Path, PathBuf};
 /// `platform artifacts`.
 #[derive(Debug, Subcommand)]
 pub enum Artifacts {
-    /// Files that a run kept
+    /// List the artifacts of a run
     List {
         /// Run: run-17, or 17
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
         run: String,
     },
-    /// Fetch one file, or all of a run's
+    /// Download one or all artifacts of a run
     #[command(after_help = "\
 Examples:
-  platform artifacts download run-17                       all of them, into ./run-17
-  platform artifacts download run-17 plots/loss.png        one, into ./run-17/plots/loss.png
-  platform artifacts download run-17 plots --to figures    a folder of them, into ./figures/plots")]
+  # all of them, into ./run-17
+  platform artifacts download run-17
+
+  # one, into ./run-17/plots/loss.png
+  platform artifacts download run-17 plots/loss.png
+
+  # a folder of them, into ./figures/plots
+  platform artifacts download run-17 plots --to figures")]
     Download {
         /// Run: run-17, or 17
         #[arg(value_name = "RUN", value_parser = parse::run_id)]

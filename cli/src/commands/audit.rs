@@ -16,12 +16,16 @@ use verify::{PAGE, verify};
 /// `platform audit`.
 #[derive(Debug, Subcommand)]
 pub enum Audit {
-    /// What was changed, by whom, to what and when, newest first
+    /// List audit log entries, newest first
     #[command(after_help = "\
 Examples:
-  platform audit list --subject run-17             all that was done to a run
+  # all that was done to a run
+  platform audit list --subject run-17
+
   platform audit list --actor user:ana --since 7d
-  platform audit list --action policy.set          who changed the policy, and to what (--json has it all)
+
+  # who changed the policy, and to what (--json has it all)
+  platform audit list --action policy.set
 
 Everyone sees what they did themselves, a platform administrator what anybody did.")]
     List {
@@ -35,13 +39,13 @@ Everyone sees what they did themselves, a platform administrator what anybody di
         #[arg(long, value_name = "ENTRY")]
         before: Option<u64>,
     },
-    /// Read the whole chain and check every entry here, not on the server
+    /// Verify the audit log's hash chain on this machine
     #[command(after_help = "\
-Each entry carries the hash of what it says and of the entry before it. All are read and hashed anew,
-and the last is compared with the one that the coordinators agreed on. Exits with 1 when one does not
+Each entry carries the hash of what it says and of the entry before it. All are read and hashed anew, \
+and the last is compared with the one that the coordinators agreed on. Exits with 1 when one does not \
 fit, and names the first.")]
     Verify,
-    /// Write a whole period, oldest first
+    /// Export the entries of a period, oldest first
     #[command(after_help = "\
 Examples:
   platform audit export --since 2026-11-01 --until 2026-12-01 > november.csv

@@ -10,9 +10,14 @@ use platform_proto::http::{BuddyList, BuddyRequest};
 
 const EXAMPLES: &str = "\
 Examples:
-  platform people buddy                    your buddy; for a platform administrator, everybody's
-  platform people buddy ben --volunteer    ben is given newcomers from now on
-  platform people buddy ana --set eve      eve is ana's buddy
+  # your buddy; for a platform administrator, everybody's
+  platform people buddy
+
+  # ben is given newcomers from now on
+  platform people buddy ben --volunteer
+
+  # eve is ana's buddy
+  platform people buddy ana --set eve
 
 Each new user gets one of the volunteers, who is notified when that user's first deployment fails.";
 

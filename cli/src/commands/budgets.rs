@@ -16,22 +16,25 @@ const WARN_AT_PERCENT: u32 = 80;
 /// `platform budgets`.
 #[derive(Debug, Subcommand)]
 pub enum Budgets {
-    /// Every budget: what is spent, what it comes to, when it will be reached
+    /// List budgets with their spending and forecast
     List,
-    /// One budget in full
+    /// Show the details of a budget
     Show {
         /// Budget
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Make a budget, or change one; what is not named stays
+    /// Create or update a budget; omitted settings stay unchanged
     #[command(after_help = "\
 Examples:
   platform budgets set nlp-month --tenant nlp --amount 5000 --stop
-  platform budgets set atlas --tag project=atlas --amount 20000 --period quarter --warn-at 70
-  platform budgets set nlp-month --amount 6000 --dry-run      which waiting runs it would hold back")]
+  platform budgets set atlas --tag project=atlas --amount 20000 \\
+      --period quarter --warn-at 70
+
+  # which waiting runs it would hold back
+  platform budgets set nlp-month --amount 6000 --dry-run")]
     Set(Box<Set>),
-    /// Remove a budget: nothing is counted and nobody is stopped by it any more
+    /// Remove a budget and lift its limit
     Remove {
         /// Budget
         #[arg(value_name = "NAME")]

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  platform calendar add office-hours 'Ask us anything' --at 2027-01-12T14:00 --repeat weekly --place 'room 4'
+  platform calendar add office-hours 'Ask us anything' --at 2027-01-12T14:00 \\
+      --repeat weekly --place 'room 4'
   platform calendar add tip 'platform runs explain RUN says why a run waits'";
 
 const HOUR_MS: u64 = 3_600_000;
@@ -26,15 +27,15 @@ const NOTICE_WITHIN: Duration = Duration::from_millis(500);
 /// `platform calendar`.
 #[derive(Debug, Subcommand)]
 pub enum Calendar {
-    /// The coming events
+    /// List upcoming events
     List {
         /// Past events too
         #[arg(long)]
         all: bool,
     },
-    /// Add an event, once or repeating
+    /// Add a single or recurring event
     Add(Add),
-    /// Remove an event with all its repetitions
+    /// Remove an event and all its recurrences
     Remove {
         /// Its number in `platform calendar list`
         #[arg(value_name = "ID")]

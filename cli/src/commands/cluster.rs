@@ -6,7 +6,7 @@ use crate::client::{Client, escape};
 use crate::config;
 use crate::failure::{Failure, exit, on_path};
 use crate::global::Global;
-use crate::output::tables::{pairs, table};
+use crate::output::tables::{pairs, ranked_table};
 use crate::output::{Paint, Printer, amounts};
 use clap::Subcommand;
 use coordinator::backup;
@@ -21,9 +21,9 @@ use std::time::Duration;
 /// `platform cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// Who leads, who votes, who lags, and by which fingerprint clients know the cluster
+    /// Show the leader, voters, lag and cluster fingerprint
     Status,
-    /// Make a token that lets one coordinator or agent join, once, within an hour
+    /// Create a single-use join token, valid for one hour
     #[command(after_help = "\
 Examples:
   platform cluster token --role coordinator
@@ -36,13 +36,13 @@ Examples:
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
     },
-    /// Let another coordinator lead, before this one's machine is taken down
+    /// Transfer leadership to another coordinator
     TransferLeader {
         /// Its id
         #[arg(value_name = "ID")]
         id: u64,
     },
-    /// Let a coordinator go for good: it is not listened to any more
+    /// Remove a coordinator from the cluster permanently
     Remove {
         /// Its id
         #[arg(value_name = "ID")]
@@ -51,7 +51,7 @@ Examples:
         #[arg(long, short)]
         yes: bool,
     },
-    /// Refuse the agent of a node from now on, whatever certificate it shows
+    /// Revoke all certificates of a node's agent
     Revoke {
         /// Node
         #[arg(value_name = "NODE")]
@@ -60,10 +60,13 @@ Examples:
         #[arg(long, short)]
         yes: bool,
     },
-    /// Save or look into a backup of the replicated state
+    /// Save or inspect a backup of the replicated state
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// Let one coordinator go on alone, when the others are gone for good; stop it first
+    /// Recover from a lost quorum with one stopped coordinator
+    ///
+    /// Use this only if the other coordinators are permanently lost. Stop this coordinator first; it then continues
+    /// as the only member.
     Recover {
         /// Its folder [default: $PLATFORM_HOME/data/coordinator]
         #[arg(long, value_name = "DIR")]
@@ -75,7 +78,9 @@ Examples:
         #[arg(long)]
         force: bool,
     },
-    /// Begin a new cluster from a backup, in an empty data folder; coordinators and agents join it anew
+    /// Create a new cluster from a backup
+    ///
+    /// The data folder must be empty. Coordinators and agents must join the new cluster again.
     Restore {
         /// The backup
         #[arg(value_name = "FILE")]
@@ -92,13 +97,13 @@ Examples:
 /// `platform cluster snapshot`.
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
-    /// Save everything acknowledged until now into a file, which is as secret as the cluster
+    /// Save all committed state to a file, which contains secrets
     Save {
         /// Where to
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Check a backup and say what it holds
+    /// Verify a backup and summarise its contents
     Inspect {
         /// The backup
         #[arg(value_name = "FILE")]
@@ -221,8 +226,14 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
             },
         ]
     });
-    let heading = ["id", "address", "state", "heard", "entries behind"];
-    let rows = table(&heading, rows.collect(), paint);
+    let heading = [
+        ("id", 0),
+        ("address", 3),
+        ("state", 1),
+        ("reachable", 2),
+        ("entries behind", 4),
+    ];
+    let rows = ranked_table(&heading, rows.collect(), paint);
     let (voters, heard) = votes(view);
     let spare = heard.saturating_sub(voters / 2 + 1);
     let may_fail = match spare {

@@ -16,7 +16,9 @@ use std::io::IsTerminal as _;
 
 const EXAMPLES: &str = "\
 Examples:
-  platform cost                                 the last 30 days by team
+  # the last 30 days by team
+  platform cost
+
   platform cost --by project --since 7d
   platform cost --by month --since 2026-07
   platform cost --by run --month 2026-11 --format spreadsheet > november.csv

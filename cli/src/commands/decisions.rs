@@ -10,13 +10,15 @@ use platform_proto::http::{DecisionList, DecisionReplay, FromBooks};
 /// `platform decisions`.
 #[derive(Debug, Subcommand)]
 pub enum Decisions {
-    /// The newest decisions about the tenant's runs; for a platform administrator, about all
+    /// List recent decisions about your tenant's runs
+    ///
+    /// A platform administrator sees the decisions of all tenants.
     List {
         /// How many
         #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
         limit: u32,
     },
-    /// Decide again what was decided, from the log, and say whether it comes out alike
+    /// Replay a decision from the log and compare the result
     Replay {
         /// Decision, as `platform runs decisions` numbers it
         #[arg(value_name = "ID")]

@@ -21,15 +21,15 @@ use std::path::PathBuf;
 /// `platform deployments`.
 #[derive(Debug, Subcommand)]
 pub enum Deployments {
-    /// Models that are served, and where
+    /// List deployed models and their URLs
     List,
-    /// Every release of a model: where it is, its replicas, what it was deployed with
+    /// Show a model's releases, replicas and settings
     Show {
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// What the replicas of a model write
+    /// Print the logs of a model's replicas
     Logs {
         /// Model
         #[arg(value_name = "NAME")]
@@ -38,17 +38,19 @@ pub enum Deployments {
         #[arg(long, value_name = "N")]
         version: Option<u64>,
     },
-    /// When each release was asked for, went on and ended, and by whom
+    /// Show the release history of a model
     History {
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// What a model was asked, minute by minute, and which version answered
+    /// Show requests, errors and latency by minute and version
     #[command(after_help = "\
 Examples:
   platform deployments traffic churn --since 1d
-  platform deployments traffic churn --at 2026-11-01T08:30:00Z    what answered just then")]
+
+  # what answered just then
+  platform deployments traffic churn --at 2026-11-01T08:30:00Z")]
     Traffic {
         /// Model
         #[arg(value_name = "NAME")]
@@ -60,9 +62,9 @@ Examples:
         #[arg(long, value_name = "WHEN", conflicts_with = "since")]
         at: Option<String>,
     },
-    /// Which columns of what a model is asked have moved away from what it was trained on
+    /// Show which input columns have drifted from the training data
     #[command(after_help = "\
-It takes a model that was registered with reference=, the inputs that it was trained on. PSI is the population
+It takes a model that was registered with reference=, the inputs that it was trained on. PSI is the population \
 stability index: steady below 0.1, moved from 0.25 on. The exit code is 0 whatever has moved.")]
     Drift {
         /// Model
@@ -75,7 +77,7 @@ stability index: steady below 0.1, moved from 0.25 on. The exit code is 0 whatev
         #[arg(long, value_name = "FILE")]
         html: Option<PathBuf>,
     },
-    /// Change how many replicas a release has
+    /// Change the number of replicas of a release
     Scale {
         /// Which release, and why.
         #[command(flatten)]
@@ -84,11 +86,16 @@ stability index: steady below 0.1, moved from 0.25 on. The exit code is 0 whatev
         #[arg(long, value_name = "N")]
         replicas: u32,
     },
-    /// Send a staged version copies of what production is asked, and throw its answers away
+    /// Mirror production requests to a staged version
+    ///
+    /// The responses of the staged version are discarded.
     #[command(after_help = "\
 Examples:
   platform deployments shadow churn --version 4
-  platform deployments traffic churn              both versions side by side
+
+  # both versions side by side
+  platform deployments traffic churn
+
   platform deployments shadow churn --version 4 --percent 0")]
     Shadow {
         /// Model
@@ -101,7 +108,7 @@ Examples:
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100))]
         percent: u32,
     },
-    /// Bring what is staged into production
+    /// Promote the staged version to production
     Promote {
         /// Model
         #[arg(value_name = "NAME")]
@@ -110,25 +117,25 @@ Examples:
         #[arg(long, value_name = "N")]
         version: Option<u64>,
     },
-    /// Bring back the version that was in production before, or give up the one on trial
+    /// Restore the previous production version, or abort a canary
     Rollback {
         /// Which release, and why.
         #[command(flatten)]
         change: Change,
     },
-    /// Keep a release where it is on its way into production
+    /// Pause a rollout
     Pause {
         /// Which release, and why.
         #[command(flatten)]
         change: Change,
     },
-    /// Let it go on
+    /// Resume a paused rollout
     Resume {
         /// Which release, and why.
         #[command(flatten)]
         change: Change,
     },
-    /// Serve a model no more, or one of its versions
+    /// Stop serving a model or one of its versions
     Stop {
         /// Which release, and why.
         #[command(flatten)]

@@ -36,8 +36,12 @@ const SHELL: [&str; 3] = [
 
 const EXEC_EXAMPLES: &str = "\
 Examples:
-  platform exec run-17                    a shell, where the run is
-  platform exec run-17 -- nvidia-smi      one command; exits with its exit code
+  # a shell, where the run is
+  platform exec run-17
+
+  # one command; exits with its exit code
+  platform exec run-17 -- nvidia-smi
+
   platform exec run-17 -- cat results/loss.csv > loss.csv
 
 What it starts ends with it, and is in the audit.";
@@ -127,8 +131,11 @@ fn read_input(sending: &mpsc::Sender<Bytes>) {
 
 const PORT_FORWARD_EXAMPLES: &str = "\
 Examples:
-  platform port-forward run-17 8888                 then open http://127.0.0.1:8888
-  platform port-forward run-17 6006 --local 7000    where 6006 is taken here";
+  # then open http://127.0.0.1:8888
+  platform port-forward run-17 8888
+
+  # where 6006 is taken here
+  platform port-forward run-17 6006 --local 7000";
 
 /// `platform port-forward`.
 #[derive(Debug, Args)]

@@ -13,8 +13,11 @@ use platform_proto::http::{FrictionCounting, FromBooks};
 
 const EXAMPLES: &str = "\
 Examples:
-  platform friction                       this month
-  platform friction --since 7d --names    the last 7 days, and whom to talk to";
+  # this month
+  platform friction
+
+  # the last 7 days, and whom to talk to
+  platform friction --since 7d --names";
 
 /// `platform friction`.
 #[derive(Debug, Args)]
@@ -35,9 +38,9 @@ pub struct Friction {
 
 #[derive(Debug, PartialEq, Subcommand)]
 enum Switch {
-    /// Stop counting friction on the whole platform
+    /// Stop collecting friction events on the whole platform
     Off,
-    /// Count friction again
+    /// Resume collecting friction events
     On,
 }
 

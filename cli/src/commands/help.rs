@@ -20,10 +20,17 @@ use serde::Serialize;
 
 const EXAMPLES: &str = "\
 Examples:
-  platform help \"how do I use two GPUs\"      search the docs; needs no network
-  platform help run.md#wait                  read a section, or a whole page: run.md
-  platform help runs list                    the help of a command
-  platform help ask \"why does it fail?\"      ask the platform team, about your last run";
+  # search the docs; needs no network
+  platform help \"how do I use two GPUs\"
+
+  # read a section, or a whole page: run.md
+  platform help run.md#wait
+
+  # the help of a command
+  platform help runs list
+
+  # ask the platform team, about your last run
+  platform help ask \"why does it fail?\"";
 
 /// Sections and commands that an answer shows.
 const MOST_SHOWN: usize = 3;
@@ -44,7 +51,7 @@ pub struct Help {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Ask the platform team; they see your run, the end of its log and its explanation
+    /// Ask the platform team, sharing your run's status and last log lines
     Ask {
         /// Your question
         #[arg(value_name = "QUESTION", required = true)]
@@ -59,19 +66,19 @@ enum Verb {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Your open requests; for a platform administrator, everybody's
+    /// List your open help requests (administrators see everyone's)
     List {
         /// Closed requests too
         #[arg(long)]
         all: bool,
     },
-    /// One request, with its run and its answer
+    /// Show a help request with its run and answer
     Show {
         /// Its number
         #[arg(value_name = "ID")]
         id: u64,
     },
-    /// Close a request; the user who asked is notified
+    /// Close a help request and notify its author
     Close {
         /// Its number
         #[arg(value_name = "ID")]

@@ -13,7 +13,7 @@ use tokio::process::Command;
 /// `platform import`.
 #[derive(Debug, Subcommand)]
 pub enum Import {
-    /// Experiments, runs, files and models of MLflow
+    /// Import experiments, runs, artifacts and models from MLflow
     Mlflow(Mlflow),
 }
 
@@ -21,7 +21,9 @@ pub enum Import {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  platform import mlflow http://mlflow.example:5000 --dry-run      count what is there
+  # count what is there
+  platform import mlflow http://mlflow.example:5000 --dry-run
+
   platform import mlflow ./mlruns
   platform import mlflow sqlite:///mlflow.db --experiment churn
 

@@ -17,7 +17,9 @@ const AUTHORITY: &str = "authority=";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  platform invite                          a link for your own tenant, for a week
+  # a link for your own tenant, for a week
+  platform invite
+
   platform invite --tenant nlp --ttl 1d
 
 Newcomers type `platform login LINK`. End an invitation with: platform tokens revoke ID")]

@@ -16,30 +16,35 @@ use versions::Two;
 /// `platform models`.
 #[derive(Debug, Subcommand)]
 pub enum Models {
-    /// Registered models with their newest version
+    /// List registered models with their latest version
     List,
-    /// Every version of a model, its framework, run and files
+    /// Show the versions of a model
     Show {
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Register a model that was saved elsewhere, as the next version of a name
+    /// Register a model that was saved elsewhere as a new version
     #[command(after_help = "\
 Examples:
-  platform models import ./bert-sentiment sentiment             a folder of save_pretrained
-  platform models import model.pkl churn --dry-run              what it is taken for, and what it needs
-  platform models import ./export churn --framework onnx        of several models in a folder, this one
+  # a folder of save_pretrained
+  platform models import ./bert-sentiment sentiment
 
-Known are models of transformers, PyTorch, TensorFlow and Keras, scikit-learn, XGBoost, LightGBM and
-ONNX, and pickles of any class with a method predict. What a file is, its bytes say; none is loaded.
+  # what it is taken for, and what it needs
+  platform models import model.pkl churn --dry-run
+
+  # of several models in a folder, this one
+  platform models import ./export churn --framework onnx
+
+Known are models of transformers, PyTorch, TensorFlow and Keras, scikit-learn, XGBoost, LightGBM and \
+ONNX, and pickles of any class with a method predict. What a file is, its bytes say; none is loaded. \
 Packages come from a requirements.txt in the folder, if there is one.")]
     Import(Import),
-    /// What differs between two versions: framework, class, packages, inputs, files
+    /// Compare the framework, packages, inputs and files of two versions
     Diff(Two),
-    /// Parameters, metrics and cost of the runs that registered two versions, side by side
+    /// Compare the parameters, metrics and cost of two versions' runs
     Compare(Two),
-    /// The data and code that made a version
+    /// Show the data and code that produced a version
     Lineage {
         /// Model
         #[arg(value_name = "NAME")]

@@ -18,8 +18,12 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  platform new                                              which templates there are
-  platform new --template tabular-classifier churn          a project in the new folder churn
+  # which templates there are
+  platform new
+
+  # a project in the new folder churn
+  platform new --template tabular-classifier churn
+
   platform new --template tabular-classifier churn --set target_column=has_left";
 
 /// `platform new`.

@@ -12,22 +12,24 @@ use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
 /// `platform nodes`.
 #[derive(Debug, Subcommand)]
 pub enum Nodes {
-    /// Every node, its devices and their use
+    /// List nodes with their devices and usage
     List,
-    /// One node in full
+    /// Show the details of a node
     Show {
         /// Node
         #[arg(value_name = "NODE")]
         node: String,
     },
-    /// Start nothing new there; what runs goes on
+    /// Stop scheduling on a node; current runs continue
     Cordon(Change),
-    /// Use it again
+    /// Resume scheduling on a node
     Uncordon(Change),
-    /// Start nothing new there, and stop what still runs at the deadline
+    /// Cordon a node and stop its remaining runs at a deadline
     #[command(after_help = "\
 Examples:
-  platform nodes drain node-7 --dry-run                     which runs it would stop
+  # which runs it would stop
+  platform nodes drain node-7 --dry-run
+
   platform nodes drain node-7 --deadline 2h --reason \"new driver\"")]
     Drain {
         /// The change.
@@ -40,11 +42,13 @@ Examples:
         #[arg(long, short)]
         yes: bool,
     },
-    /// Withdraw one GPU: who holds it goes on elsewhere, and nobody gets it until it is released
+    /// Take a GPU out of service and reschedule its runs
     #[command(after_help = "\
 Examples:
   platform nodes quarantine node-7 3 --reason \"its fan rattles\"
-  platform nodes quarantine node-7 3 --dry-run               who would have to leave it")]
+
+  # who would have to leave it
+  platform nodes quarantine node-7 3 --dry-run")]
     Quarantine {
         /// The change.
         #[command(flatten)]
@@ -56,7 +60,7 @@ Examples:
         #[arg(long, short)]
         yes: bool,
     },
-    /// Give a GPU to runs again that a fault or an operator has withdrawn
+    /// Return a quarantined GPU to service
     Release {
         /// The change.
         #[command(flatten)]
@@ -65,7 +69,7 @@ Examples:
         #[arg(value_name = "GPU")]
         gpu: String,
     },
-    /// Say that a lost node is gone for good: runs that are kept for it start elsewhere
+    /// Declare a lost node permanently gone and reschedule its runs
     #[command(after_help = "\
 First switch the node off: a run that still lives there would live twice.
 

@@ -20,17 +20,17 @@ const MAIL_SERVER: &str = "/v1/notifications/mail-server";
 /// `platform notifications`.
 #[derive(Debug, Subcommand)]
 pub enum Notifications {
-    /// Have news sent to a chat, a mailbox or a signed webhook
+    /// Add a chat, e-mail or signed webhook channel
     Add(Add),
-    /// Your channels, what waits in each, and why a delivery fails
+    /// List your channels with pending and failed deliveries
     List {
         /// Also those of other users (platform administrators)
         #[arg(long)]
         all: bool,
     },
-    /// Send a test message now, and say whether it was accepted
+    /// Send a test message and report whether it was accepted
     Test(Named),
-    /// Remove a channel, with what it has not delivered yet
+    /// Remove a channel and its undelivered messages
     Remove {
         /// Which channel.
         #[command(flatten)]
@@ -39,17 +39,17 @@ pub enum Notifications {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Show the mail server and the allowed inner networks (platform administrators)
+    /// Show the mail server and allowed networks (platform admins)
     Settings,
-    /// Set the SMTP server of e-mail channels (platform administrators)
+    /// Set the SMTP server for e-mail channels (platform admins)
     MailServer(MailServer),
-    /// Let webhooks reach an address of the inner network (platform administrators)
+    /// Allow webhooks to reach a private network (platform admins)
     Allow {
         /// Address or network: 10.2.0.7, 10.2.0.0/16
         #[arg(value_name = "NETWORK")]
         network: String,
     },
-    /// Take a network off the allowed list (platform administrators)
+    /// Remove a network from the allowlist (platform admins)
     Disallow {
         /// Address or network, as `settings` lists it
         #[arg(value_name = "NETWORK")]
@@ -84,11 +84,18 @@ impl Named {
 
 /// `platform notifications add`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("destination").required(true)), after_help = "\
+#[command(group(ArgGroup::new("destination").required(true)), override_usage = "\
+platform notifications add [OPTIONS]
+       <--slack <URL>|--email <ADDRESS>|--webhook <URL>> <NAME>", after_help = "\
 Examples:
-  platform notifications add chat --slack -               asks for the URL, and does not show it
-  platform notifications add mail --email ana@example.com --topics run-ended,drift
-  platform notifications add pager --team --webhook https://ops.example.com/hook --secret-file hook.key --topics node
+  # asks for the URL, and does not show it
+  platform notifications add chat --slack -
+
+  platform notifications add mail --email ana@example.com \\
+      --topics run-ended,drift
+  platform notifications add pager --team \\
+      --webhook https://ops.example.com/hook --secret-file hook.key \\
+      --topics node
 
 Topics: run-ended, budget, approval, drift, node, report, help, buddy.")]
 pub struct Add {
@@ -108,10 +115,12 @@ pub struct Add {
         requires = "secret_file"
     )]
     webhook: Option<String>,
-    /// File with the webhook's signing secret: openssl rand -base64 32
+    // tests/released/surface.json has recorded `-base64` here and `--team` below as flags. Both must stay on the first
+    // line of their help.
+    /// File with the secret (openssl rand -base64 32) that signs webhook requests
     #[arg(long, value_name = "FILE", conflicts_with_all = ["slack", "email"])]
     secret_file: Option<PathBuf>,
-    /// What to send [default: all but node and report; with --team all but run-ended and buddy]
+    /// Topics to send [default: with --team all but run-ended and buddy, otherwise all but node and report]
     #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
     topics: Vec<String>,
     /// Replace the destination and topics of this channel; it keeps what it has not delivered
@@ -123,8 +132,12 @@ pub struct Add {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  platform notifications mail-server smtp.example.com --from ml@example.com --user ml    asks for the password
-  platform notifications mail-server relay.example.com --from ml@example.com --security none")]
+  # asks for the password
+  platform notifications mail-server smtp.example.com --from ml@example.com \\
+      --user ml
+
+  platform notifications mail-server relay.example.com --from ml@example.com \\
+      --security none")]
 pub struct MailServer {
     /// Host name or address
     #[arg(value_name = "HOST", required_unless_present = "remove")]

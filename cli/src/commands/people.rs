@@ -20,28 +20,30 @@ The first import counts for past weeks too. Later ones take effect from now on.
 
 Examples:
   platform people import people.csv
-  platform people import people.csv --replace --dry-run    see who would stop counting";
+
+  # see who would stop counting
+  platform people import people.csv --replace --dry-run";
 
 /// `platform people`.
 #[derive(Debug, Subcommand)]
 pub enum People {
-    /// Add engineers from a CSV file, or update them
+    /// Add or update engineers from a CSV file
     Import(Import),
-    /// The engineers, imported or signed on
+    /// List the engineers who were imported or used single sign-on
     List {
         /// Also people who do not count now
         #[arg(long)]
         all: bool,
     },
-    /// What the reports know about you, or about another person
+    /// Show the data that reports hold about you or another person
     Show {
         /// Another person; for platform administrators [default: you]
         #[arg(value_name = "USER")]
         user: Option<String>,
     },
-    /// Stop counting a person as an engineer; their access does not change
+    /// Stop counting a person as an engineer; their access is unchanged
     Remove(Remove),
-    /// Who helps which newcomer, and who volunteers to
+    /// Show and assign onboarding buddies
     Buddy(super::buddy::Buddy),
 }
 

@@ -16,18 +16,24 @@ use std::path::PathBuf;
 
 const RUN_EXAMPLES: &str = "\
 Examples:
-  platform pipelines run nightly.py                         the pipeline in this file
-  platform pipelines run flows.py:nightly --param day=2026-11-01
-  platform pipelines run nightly.py --fresh                 without the cache
-  platform pipelines run nightly.py --dev                   here and now, in one process
+  # the pipeline in this file
+  platform pipelines run nightly.py
 
-The flags are those of `platform run`. Steps get the same packages, pool, image, secrets, variables and tags, and ask for
+  platform pipelines run flows.py:nightly --param day=2026-11-01
+
+  # without the cache
+  platform pipelines run nightly.py --fresh
+
+  # here and now, in one process
+  platform pipelines run nightly.py --dev
+
+The flags are those of `platform run`. Steps get the same packages, pool, image, secrets, variables and tags, and ask for \
 their own devices. Arguments of the script itself go behind `--`.";
 
 /// `platform pipelines`.
 #[derive(Debug, Subcommand)]
 pub enum Pipelines {
-    /// Runs of pipelines, newest first
+    /// List pipeline runs, newest first
     List {
         /// Only runs of this pipeline
         #[arg(value_name = "NAME")]
@@ -36,7 +42,7 @@ pub enum Pipelines {
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: u32,
     },
-    /// The steps of a pipeline as a tree, with times, costs and cache hits
+    /// Show a pipeline's steps with durations, costs and cache hits
     Show {
         #[command(flatten)]
         which: Which,
@@ -47,7 +53,7 @@ pub enum Pipelines {
         #[arg(long, value_name = "FILE")]
         svg: Option<PathBuf>,
     },
-    /// Print or follow the log of a pipeline, or of one of its steps
+    /// Print or follow the log of a pipeline or one of its steps
     Logs {
         #[command(flatten)]
         which: Which,
@@ -58,7 +64,7 @@ pub enum Pipelines {
         #[arg(long, short)]
         follow: bool,
     },
-    /// Run a pipeline, and watch it
+    /// Run a pipeline and follow its progress
     #[command(after_help = RUN_EXAMPLES, mut_arg("command", |arg| arg.trailing_var_arg(false).help("FILE.py, or FILE.py:NAME for one of several")))]
     Run(Box<RunArgs>),
     /// Stop a pipeline and its steps
@@ -75,7 +81,7 @@ pub enum Pipelines {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Have a pipeline start by itself (the same as `platform schedule`)
+    /// Schedule a pipeline (same as `platform schedule`)
     Schedule(Box<ScheduleArgs>),
 }
 

@@ -18,19 +18,22 @@ use platform_proto::http::{PolicyTest, PolicyTested, PolicyView};
 /// `platform policy`.
 #[derive(Debug, Subcommand)]
 pub enum Policy {
-    /// The policy in force
+    /// Show the current policy
     Show,
-    /// Change the policy; what is not named stays
+    /// Update the policy; omitted settings stay unchanged
     #[command(after_help = "\
 Examples:
   platform policy set --require-tag team=nlp,vision --tag-mode enforce
-  platform policy set --gpu-memory-cap 'bert*=20G' --price A100-80G=2.50 --currency EUR
+  platform policy set --gpu-memory-cap 'bert*=20G' --price A100-80G=2.50 \\
+      --currency EUR
   platform policy set --price A100-80G=2.75 --from 2027-01-01
-  platform policy set --time-zone Europe/Berlin --cost-centre tenant:nlp=4711 --shared-cost usage
-  platform policy set --priority-class urgent=100:role=tenant-admin --no-priority-class low
+  platform policy set --time-zone Europe/Berlin --cost-centre tenant:nlp=4711 \\
+      --shared-cost usage
+  platform policy set --priority-class urgent=100:role=tenant-admin \\
+      --no-priority-class low
   platform policy set --no-price A100-80G --dry-run")]
     Set(Box<Set>),
-    /// Say who would have been refused under a changed policy, and change nothing
+    /// Show what a policy change would have rejected, without applying it
     #[command(after_help = "\
 Examples:
   platform policy test --gpu-memory-cap 'bert*=20G'

@@ -12,15 +12,15 @@ use platform_proto::http::{PoolList, PoolRequest, PoolView};
 /// `platform pools`.
 #[derive(Debug, Subcommand)]
 pub enum Pools {
-    /// Every pool, its devices and their use
+    /// List pools with their devices and usage
     List,
-    /// One pool in full
+    /// Show the details of a pool
     Show {
         /// Pool
         #[arg(value_name = "POOL")]
         pool: String,
     },
-    /// Make a pool; nodes join it with `platform agent --pool`
+    /// Create a pool; nodes join it with `platform agent --pool`
     Create {
         /// Pool
         #[arg(value_name = "POOL")]
@@ -29,9 +29,12 @@ pub enum Pools {
         #[command(flatten)]
         settings: Settings,
     },
-    /// Change a pool; what is not named stays
+    /// Update a pool; omitted settings stay unchanged
     #[command(
         group = clap::ArgGroup::new("settings").args(["description", "order", "age_bound_ms"]).required(true).multiple(true),
+        override_usage = "\
+platform pools set [OPTIONS]
+       <--description <TEXT>|--order <ORDER>|--age-bound <TIME>> <POOL>",
         after_help = "\
 Examples:
   platform pools set a100 --description \"eight nodes in hall 2\"

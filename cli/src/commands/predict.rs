@@ -14,10 +14,14 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  platform predict churn                                     its example
+  # its example
+  platform predict churn
+
   platform predict churn '[{\"age\": 25, \"spent\": 2.0}]'
   platform predict churn --version 3 @rows.json
-  curl $URL/churn -H \"Authorization: Bearer $TOKEN\" --data @rows.json      the same, by HTTP";
+
+  # the same, by HTTP
+  curl $URL/churn -H \"Authorization: Bearer $TOKEN\" --data @rows.json";
 
 /// `platform predict`.
 #[derive(Debug, Args)]
@@ -38,8 +42,11 @@ pub struct Predict {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  platform label churn '{\"rows\": [{\"age\": 25, \"spent\": 2.0}], \"labels\": [\"stays\"]}'
-  curl $URL/churn/labels -H \"Authorization: Bearer $TOKEN\" --data @labelled.json      the same, by HTTP")]
+  platform label churn \\
+      '{\"rows\": [{\"age\": 25, \"spent\": 2.0}], \"labels\": [\"stays\"]}'
+
+  # the same, by HTTP
+  curl $URL/churn/labels -H \"Authorization: Bearer $TOKEN\" --data @labelled.json")]
 pub struct Label {
     /// Model
     #[arg(value_name = "NAME")]

@@ -12,13 +12,13 @@ use platform_proto::http::{PoolList, QuotaList, QuotaRequest, QuotaView, TenantL
 /// `platform quotas`.
 #[derive(Debug, Subcommand)]
 pub enum Quotas {
-    /// Every quota, what is used of it and what waits for it
+    /// List quotas with their usage and queued demand
     List {
         /// Of one pool alone
         #[arg(long, value_name = "POOL")]
         pool: Option<String>,
     },
-    /// What is guaranteed, used, borrowed, lent and waited for; of one tenant or all
+    /// Show the guaranteed, used, borrowed and lent GPUs of tenants
     Show {
         /// Tenant
         #[arg(value_name = "TENANT")]
@@ -27,13 +27,20 @@ pub enum Quotas {
         #[arg(long, value_name = "POOL")]
         pool: Option<String>,
     },
-    /// Guarantee GPUs to a tenant, say how far it may borrow and what it lends
+    /// Set a tenant's guaranteed GPUs and its borrowing and lending limits
     #[command(after_help = "\
 Examples:
-  platform quotas set nlp --gpus 8                        8 guaranteed, more while others leave it idle
+  # 8 guaranteed, more while others leave it idle
+  platform quotas set nlp --gpus 8
+
   platform quotas set nlp --pool a100 --gpus 64 --limit 96 --lend 32
-  platform quotas set nlp --model A100-80G --gpus 32      of these 64, and of this model
-  platform quotas set nlp --gpus 2.5 --dry-run            who would have to give back
+
+  # of these 64, and of this model
+  platform quotas set nlp --model A100-80G --gpus 32
+
+  # who would have to give back
+  platform quotas set nlp --gpus 2.5 --dry-run
+
   platform quotas set nlp --remove")]
     Set {
         /// Tenant

@@ -26,9 +26,9 @@ use serde::Serialize;
 /// `platform runs`.
 #[derive(Debug, Subcommand)]
 pub enum Runs {
-    /// What runs, what waits and what has ended, newest first
+    /// List running, queued and finished runs, newest first
     List(List),
-    /// All about one run: plan, devices, metrics, files, cost
+    /// Show a run's plan, devices, metrics, artifacts and cost
     Show {
         /// Run or array: run-17, or 17, array-17
         #[arg(value_name = "RUN", value_parser = parse::run_or_array)]
@@ -36,7 +36,7 @@ pub enum Runs {
     },
     /// Print or follow the log of a run
     Logs(Logs),
-    /// Watch a run again as `platform run` does: its states, metrics and log; Ctrl-C leaves it running
+    /// Follow a run's state, metrics and log; Ctrl-C detaches
     Attach {
         /// Run: run-17, or 17
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
@@ -45,31 +45,31 @@ pub enum Runs {
         #[arg(long, value_name = "RANK", default_value_t = 0)]
         member: u32,
     },
-    /// Stop runs; more than one wants --yes or a confirmation
+    /// Cancel runs; more than one needs --yes or a confirmation
     Cancel(Cancel),
-    /// Say why the GPUs of a run may idle, so that it is not stopped for that
+    /// Give a reason for idle GPUs, so that the run is not stopped
     Justify(Justify),
-    /// Why a run waits, for whom and until when, and what would start it now
+    /// Explain why a run is waiting and what would start it
     Explain {
         /// Run: run-17, or 17
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
         run: String,
     },
-    /// What was decided about a run, in order: what it waited for, what it was given, whom it displaced
+    /// List the scheduling decisions about a run
     Decisions {
         /// Run: run-17, or 17
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
         run: String,
     },
-    /// Parameters, metrics and cost of several runs side by side
+    /// Compare the parameters, metrics and cost of runs
     Compare {
         /// Runs, at least two, or an array
         #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
         runs: Vec<String>,
     },
-    /// Draw metrics of runs in the terminal
+    /// Plot the metrics of runs in the terminal
     Plot(Plot),
-    /// Wait until runs have ended; exits with the first exit code that is not 0
+    /// Wait for runs to end; exit with the first non-zero exit code
     Wait {
         /// Runs and arrays
         #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
@@ -84,8 +84,11 @@ pub enum Runs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  platform runs list --where \"metrics.val_loss < 0.3 and tags.team = 'nlp'\" --sort metrics.val_loss
-  platform runs list --array array-17 --sort \"metrics.accuracy desc\"    the best of a sweep first
+  platform runs list --where \"metrics.val_loss < 0.3 and tags.team = 'nlp'\" \\
+      --sort metrics.val_loss
+
+  # the best of a sweep first
+  platform runs list --array array-17 --sort \"metrics.accuracy desc\"
 
 Fields are metrics.NAME, params.NAME, tags.NAME, name, status, user, start_time. Texts stand in quotes.")]
 pub struct List {

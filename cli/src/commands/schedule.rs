@@ -18,13 +18,17 @@ use std::path::Path;
 
 const EXAMPLES: &str = "\
 Examples:
-  platform schedule nightly.py --cron '30 2 * * *' --time-zone Europe/Berlin --param day={date}
+  platform schedule nightly.py --cron '30 2 * * *' --time-zone Europe/Berlin \\
+      --param day={date}
   platform schedule nightly.py --on-change s3://lake/churn/ --check-every 1h
-  platform schedule nightly.py --on-alert churn            when the model drifts, or its accuracy falls
+
+  # when the model drifts, or its accuracy falls
+  platform schedule nightly.py --on-alert churn
+
   platform schedule report.py --after-pipeline nightly
   platform schedule list
 
-The schedule keeps the folder as it is now: repeat the command to change code or triggers. It is named after the pipeline
+The schedule keeps the folder as it is now: repeat the command to change code or triggers. It is named after the pipeline \
 or script, or by --name. {date} and {time} in arguments become the time for which it runs.";
 
 const WHEN: &str = "When";
@@ -113,11 +117,11 @@ struct When {
 /// What is done with schedules that exist.
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Every schedule, with its next time and its last run
+    /// List schedules with their next start and last run
     List,
-    /// One schedule, and what became of its latest starts
+    /// Show a schedule and its recent runs
     Show(Named),
-    /// Start nothing until it is resumed; a run that is under way goes on
+    /// Pause a schedule; a run in progress continues
     Pause {
         #[command(flatten)]
         named: Named,
@@ -125,13 +129,13 @@ enum Verb {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// End a pause; times that have passed meanwhile are not made up for
+    /// Resume a schedule, skipping the starts that it missed
     Resume(Named),
-    /// Start its run now
+    /// Trigger a schedule now
     Start(Named),
-    /// Become its owner, as an administrator of its team, and end a pause
+    /// Take ownership of a schedule and resume it (tenant admins)
     TakeOver(Named),
-    /// Remove a schedule; a run that is under way goes on
+    /// Remove a schedule; a run in progress continues
     Remove {
         #[command(flatten)]
         named: Named,

@@ -13,19 +13,23 @@ use std::path::{Path, PathBuf};
 /// `platform secrets`.
 #[derive(Debug, Subcommand)]
 pub enum Secrets {
-    /// The secrets of a tenant, by name; nobody is ever shown a value
+    /// List the names of a tenant's secrets; values are never shown
     List {
         /// Tenant [default: yours]
         #[arg(long, value_name = "TENANT")]
         tenant: Option<String>,
     },
-    /// Keep a secret for runs to read, or replace it
+    /// Create or replace a secret
     #[command(after_help = "\
 Examples:
-  platform secrets set HF_TOKEN                           asks for the value, and does not show it
+  # asks for the value, and does not show it
+  platform secrets set HF_TOKEN
+
   pass show wandb | platform secrets set WANDB_API_KEY
   platform secrets set s3.json --from-file key.json
-  platform run --secret HF_TOKEN --tag team=nlp train.py  where the script says platform.secret(\"HF_TOKEN\")
+
+  # where the script says platform.secret(\"HF_TOKEN\")
+  platform run --secret HF_TOKEN --tag team=nlp train.py
 
 A run gets its secrets as files in memory, in the folder that PLATFORM_SECRETS names.")]
     Set {
@@ -39,7 +43,9 @@ A run gets its secrets as files in memory, in the folder that PLATFORM_SECRETS n
         #[arg(long, value_name = "FILE")]
         from_file: Option<PathBuf>,
     },
-    /// Forget a secret: runs that wait for it will fail, those that have it go on
+    /// Remove a secret; waiting runs that need it will fail
+    ///
+    /// Runs that already have the secret continue.
     Remove {
         /// Secret
         #[arg(value_name = "NAME")]

@@ -18,19 +18,21 @@ const DEFAULT_TOKEN_LIFE_MS: u64 = 3_600 * 1000;
 /// `platform sign-on`.
 #[derive(Debug, Subcommand)]
 pub enum SignOn {
-    /// Show the provider and the mapping of groups
+    /// Show the identity provider and the group mapping
     Show,
-    /// Set the provider or change the mapping; what is not named stays
+    /// Update the provider or mapping; omitted settings stay unchanged
     #[command(after_help = "\
 Examples:
-  platform sign-on set --issuer https://id.example --client-id platform --client-secret-file secret.txt --group ml-nlp=nlp
-  platform sign-on set --group ml-platform=default:platform-admin --no-group interns --dry-run")]
+  platform sign-on set --issuer https://id.example --client-id platform \\
+      --client-secret-file secret.txt --group ml-nlp=nlp
+  platform sign-on set --group ml-platform=default:platform-admin \\
+      --no-group interns --dry-run")]
     Set(Box<Set>),
-    /// Turn sign-on off, which ends the access of everybody who has signed on
+    /// Turn single sign-on off and revoke the access of all its users
     Off(Care),
-    /// List the people who have signed on
+    /// List the users who have logged in with single sign-on
     Accounts,
-    /// Let a person sign on as an existing user, or under another name than the provider suggests
+    /// Link a provider account to an existing or differently named user
     Link {
         /// User name on the platform
         #[arg(value_name = "USER")]
@@ -42,7 +44,7 @@ Examples:
         #[arg(long)]
         dry_run: bool,
     },
-    /// End a person's tokens now; they can sign on again if the provider lets them
+    /// Revoke a user's tokens; the provider may let them log in again
     Revoke {
         /// User name
         #[arg(value_name = "USER")]

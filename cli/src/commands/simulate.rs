@@ -16,12 +16,12 @@ use queue::Queue;
 use std::path::PathBuf;
 
 const HISTORY_EXAMPLES: &str = "\
-With --history, what happened is shown beside a replay with today's quotas and, with --quotas, one with
+With --history, what happened is shown beside a replay with today's quotas and, with --quotas, one with \
 those proposed. The replay runs here, not on the coordinator. The file is TOML:
-  [[quota]]                      # a line in place of the one that the tenant has in the pool
+  [[quota]]      # replaces the tenant's quota in the pool
   tenant = \"nlp\"
   pool = \"default\"
-  gpus = 64                      # and, as in `platform quotas set`: limit, lend
+  gpus = 64      # also limit and lend, as in `platform quotas set`
   [[tenant]]
   name = \"nlp\"
   weight = 2
@@ -53,9 +53,9 @@ pub struct Simulate {
 /// What `platform simulate` replays in place of a history.
 #[derive(Debug, Subcommand)]
 pub enum Trace {
-    /// Fill a cluster with the pods of a trace, one arrival after another
+    /// Place the pods of a trace on a cluster, in order of arrival
     Placement(Placement),
-    /// Who would wait how long: replay a trace of runs through the scheduler's queueing policy
+    /// Replay a trace through the queueing policy and report wait times
     Queue(Queue),
 }
 

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const EXAMPLES: &str = "\
-A training run that could not reach its platform keeps its metrics, files and models under
+A training run that could not reach its platform keeps its metrics, files and models under \
 $PLATFORM_HOME/spool. `platform sync` sends them. Sending twice stores nothing twice.";
 
 /// `platform sync`.

@@ -26,9 +26,9 @@ const ENOUGH_RUNS: usize = 10;
 /// `platform templates`.
 #[derive(Debug, Subcommand)]
 pub enum Templates {
-    /// What projects can begin as, with cost and time: the platform's templates and your company's
+    /// List built-in and company templates with their cost and duration
     List,
-    /// Check a folder of templates before the policy names it
+    /// Validate a folder of templates before adding it to the policy
     #[command(after_help = "\
 Examples:
   platform templates check ./templates
@@ -102,7 +102,7 @@ pub async fn list(global: &Global, printer: &Printer) -> Outcome {
         }));
     }
     printer.result(&json!({ "templates": views }), |paint| {
-        let heads = ["template", "for", "cost", "time", "runs here took"];
+        let heads = ["template", "description", "cost", "time", "measured here"];
         table(&heads, rows, paint)
     })?;
     printer.note("start one with: platform new --template NAME FOLDER");

@@ -12,15 +12,15 @@ use platform_proto::http::{ExceptionRequest, TenantChange, TenantList, TenantReq
 /// `platform tenants`.
 #[derive(Debug, Subcommand)]
 pub enum Tenants {
-    /// Every tenant and its live runs
+    /// List tenants with their active runs
     List,
-    /// One tenant and its quotas
+    /// Show a tenant and its quotas
     Show {
         /// Tenant
         #[arg(value_name = "TENANT")]
         tenant: String,
     },
-    /// Make a tenant
+    /// Create a tenant
     Create {
         /// Lower-case letters, digits, `-`, `_`, `.`
         #[arg(value_name = "TENANT")]
@@ -32,7 +32,7 @@ pub enum Tenants {
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
     },
-    /// Move a tenant in the tree, or weigh it anew
+    /// Change a tenant's parent or weight
     #[command(after_help = "\
 Examples:
   platform tenants set nlp --parent research
@@ -55,7 +55,7 @@ Examples:
         #[arg(long)]
         dry_run: bool,
     },
-    /// Let a tenant's containers do what others' may not; those that run stay as they are
+    /// Grant a security exception to a tenant's new containers
     #[command(after_help = "\
 Exceptions:
   writable-root   the files of its images can be changed, until the container ends
@@ -64,7 +64,8 @@ Exceptions:
   infiniband      the node's InfiniBand adapters, by which gangs train faster
 
 Example:
-  platform tenants allow nlp writable-root --reason \"the simulator writes beside its own program\"")]
+  platform tenants allow nlp writable-root \\
+      --reason \"the simulator writes beside its own program\"")]
     Allow {
         /// Tenant
         #[arg(value_name = "TENANT")]
@@ -76,7 +77,7 @@ Example:
         #[arg(long, value_name = "TEXT")]
         reason: String,
     },
-    /// Take an exception back
+    /// Revoke a security exception
     Disallow {
         /// Tenant
         #[arg(value_name = "TENANT")]

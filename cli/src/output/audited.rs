@@ -1,6 +1,6 @@
 //! The audit for people, for spreadsheets and for programs.
 
-use super::tables::{csv_cell, pairs, plain, table};
+use super::tables::{csv_cell, pairs, plain, ranked_table};
 use super::{Paint, amounts};
 use crate::failure::Failure;
 use platform_proto::http::{AuditEntry, AuditPage};
@@ -47,8 +47,15 @@ pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
         true => "nothing like that was done\n".to_owned(),
         false => {
             let rows = page.entries.iter().map(row).collect();
-            let heading = ["entry", "when", "actor", "action", "subject", "detail"];
-            table(&heading, rows, paint)
+            let heading = [
+                ("entry", 0),
+                ("when", 4),
+                ("actor", 3),
+                ("action", 1),
+                ("subject", 2),
+                ("detail", 5),
+            ];
+            ranked_table(&heading, rows, paint)
         }
     };
     if page.waiting > 0 {

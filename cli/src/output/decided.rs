@@ -22,8 +22,15 @@ pub fn decisions(list: &DecisionList, run: Option<&str>, paint: Paint) -> String
             ]
         })
         .collect();
-    tables::table(
-        &["id", "when", "run", "tenant", "decided", "why"],
+    tables::ranked_table(
+        &[
+            ("id", 0),
+            ("when", 4),
+            ("run", 1),
+            ("tenant", 5),
+            ("decision", 2),
+            ("reason", 3),
+        ],
         rows,
         paint,
     )

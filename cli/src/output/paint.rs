@@ -36,6 +36,11 @@ impl Paint {
         self.wrap("1", text)
     }
 
+    /// For side notes.
+    pub fn dim(self, text: &str) -> String {
+        self.wrap("2", text)
+    }
+
     /// For errors.
     pub fn red(self, text: &str) -> String {
         self.wrap("31", text)

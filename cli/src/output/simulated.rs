@@ -48,19 +48,19 @@ pub fn comparison(report: &Report, paint: Paint) -> String {
         rows(tenant, name, &report.currency)
     });
     let total = rows(&report.comparison.total, "all".to_owned(), &report.currency);
-    let table = tables::table(
+    let table = tables::ranked_table(
         &[
-            "TENANT",
-            "QUOTAS",
-            "RUNS",
-            "REFUSED",
-            "UNSTARTED",
-            "WAITS",
-            "P95",
-            "PREEMPTED",
-            "GPU HOURS",
-            "USED",
-            "COST",
+            ("tenant", 0),
+            ("quotas", 1),
+            ("runs", 3),
+            ("rejected", 5),
+            ("unstarted", 6),
+            ("mean wait", 2),
+            ("p95", 3),
+            ("preempted", 4),
+            ("GPU hours", 8),
+            ("used", 7),
+            ("cost", 4),
         ],
         tenants.chain(total).collect(),
         paint,

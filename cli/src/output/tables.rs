@@ -1,110 +1,104 @@
 //! Tables for people. Columns by two spaces, no lines: they read well and cut well.
 
+use super::layout::{self, GAP, KEY, wrap};
 use super::paint::{Paint, state_colour};
-use comfy_table::{
-    Attribute, Cell, Color, ColumnConstraint, ContentArrangement, Table, Width, presets,
-};
+use comfy_table::{Attribute, Cell, Color, ContentArrangement, Table, presets};
 
-/// Spaces between columns.
-const GAP: u16 = 2;
-/// As long as `succeeded` and `cancelled`.
-const SHORT_WORD: u16 = 9;
+/// Ends the bold text of a heading.
+const RESET: &str = "\x1b[0m";
 
-/// A table with a heading; empty cells show `-`. A column headed `state` is coloured by what it says.
+/// A table whose columns become less important from left to right. Empty cells show `-`. A column headed `state` is
+/// coloured by its value.
 pub fn table(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
-    let titles: Vec<String> = heading.iter().map(|title| title.to_uppercase()).collect();
-    titled(&titles, heading, rows, paint)
+    let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY..).collect();
+    ranked_table(&ranked, rows, paint)
 }
 
-/// A table whose columns are named by values, which keep their case.
+/// A [`table`] with a rank for each column. A narrow terminal hides the highest ranks first, and never rank 0.
+pub fn ranked_table(heading: &[(&str, usize)], rows: Vec<Vec<String>>, paint: Paint) -> String {
+    let titles = heading.iter().map(|(title, _)| title.to_uppercase());
+    render(titles.collect(), heading, rows, paint)
+}
+
+/// A [`table`] whose columns are named by values, which keep their case.
 pub fn table_of_values(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
-    let titles: Vec<String> = heading.iter().map(|title| (*title).to_owned()).collect();
-    titled(&titles, heading, rows, paint)
+    let titles = heading.iter().map(|title| (*title).to_owned());
+    let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY..).collect();
+    render(titles.collect(), &ranked, rows, paint)
 }
 
-fn titled(titles: &[String], heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
+fn render(
+    titles: Vec<String>,
+    heading: &[(&str, usize)],
+    mut rows: Vec<Vec<String>>,
+    paint: Paint,
+) -> String {
+    for cell in rows.iter_mut().flatten().filter(|cell| cell.is_empty()) {
+        cell.push('-');
+    }
+    let terminal = paint.columns.map(usize::from);
+    let widths = match terminal {
+        Some(terminal) => {
+            let column = |(index, (_, rank)): (usize, &(&str, usize))| {
+                let cells = [&titles].into_iter().chain(&rows);
+                let cells = cells.filter_map(|row| row.get(index));
+                layout::Column::measure(cells.map(String::as_str), *rank)
+            };
+            let columns: Vec<_> = heading.iter().enumerate().map(column).collect();
+            layout::widths(&columns, terminal)
+        }
+        None => vec![Some(usize::MAX); heading.len()],
+    };
+    let cell = |text: &str, width: Option<usize>| Some(Cell::new(wrap(text, width?).join("\n")));
+
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    match paint.columns {
-        // What is too wide goes on below within its own column, not below the first.
-        Some(columns) => table
-            .set_content_arrangement(ContentArrangement::Dynamic)
-            .set_width(columns),
-        None => table.set_content_arrangement(ContentArrangement::Disabled),
-    };
+    // The library's own arrangement splits words.
+    table.set_content_arrangement(ContentArrangement::Disabled);
     if paint.on {
         table.enforce_styling();
     } else {
         table.force_no_tty();
     }
+    let header = titles.iter().zip(&widths);
     table.set_header(
-        titles
-            .iter()
-            .map(|title| Cell::new(title).add_attribute(Attribute::Bold)),
+        header
+            .filter_map(|(title, width)| cell(title, *width))
+            .map(|title| title.add_attribute(Attribute::Bold)),
     );
-    let whole = paint
-        .columns
-        .map(|columns| whole_words(titles, &rows, columns));
-    for row in rows {
-        table.add_row(row.into_iter().zip(heading).map(|(text, title)| {
-            let cell = Cell::new(if text.is_empty() { "-" } else { &text });
-            match state_colour(&text).filter(|_| *title == "state") {
+    for row in &rows {
+        let cells = row.iter().zip(heading).zip(&widths);
+        table.add_row(cells.filter_map(|((text, (title, _)), width)| {
+            let cell = cell(text, *width)?;
+            Some(match state_colour(text).filter(|_| *title == "state") {
                 Some(colour) => cell.fg(Color::AnsiValue(colour)),
                 None => cell,
-            }
+            })
         }));
     }
-    for column in table.column_iter_mut() {
-        column.set_padding((0, GAP));
+    let shown = widths.iter().flatten().count();
+    for (index, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, if index + 1 == shown { 0 } else { GAP }));
     }
-    let whole = whole.into_iter().flatten();
-    for (column, width) in table.column_iter_mut().zip(whole) {
-        column.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(width + GAP)));
-    }
-    trimmed(&table.to_string())
-}
+    let mut text = trimmed(&table.to_string());
 
-/// How wide each column has to be for no word in it to be broken. Where there is no room for that, long words give way,
-/// names last; short ones (ids, states, sums) and headings never do.
-fn whole_words(titles: &[String], rows: &[Vec<String>], columns: u16) -> Vec<u16> {
-    let longest = |text: &String| {
-        let words = text.split_whitespace().map(|word| word.chars().count());
-        u16::try_from(words.max().unwrap_or(0)).map_or(columns, |width| width.min(columns))
-    };
-    let headings: Vec<u16> = titles.iter().map(longest).collect();
-    let mut widths = headings.clone();
-    for row in rows {
-        for (width, text) in widths.iter_mut().zip(row) {
-            *width = longest(text).max(*width);
-        }
-    }
-    let least: Vec<u16> = widths
-        .iter()
-        .zip(headings)
-        .map(|(width, heading)| match *width {
-            short @ ..=SHORT_WORD => short,
-            _ => heading,
-        })
+    let hidden = titles.iter().zip(&widths);
+    let hidden: Vec<&str> = hidden
+        .filter(|(_, width)| width.is_none())
+        .map(|(title, _)| title.as_str())
         .collect();
-    let fits = |widths: &[u16]| {
-        let all: u32 = widths.iter().map(|width| u32::from(width + GAP)).sum();
-        all <= u32::from(columns)
-    };
-    while !fits(&widths) {
-        let widest = (0..widths.len())
-            .filter(|column| widths[*column] > least[*column])
-            .max_by_key(|column| (titles[*column] != "NAME", widths[*column]));
-        match widest {
-            Some(column) => widths[column] -= 1,
-            None => break,
+    if let Some(terminal) = terminal.filter(|_| !hidden.is_empty()) {
+        let note = format!("hidden: {} (widen, pipe or use --json)", hidden.join(", "));
+        for line in wrap(&note, terminal) {
+            text += &(paint.dim(line) + "\n");
         }
     }
-    widths
+    text
 }
 
-/// Columns of the terminal that standard output is.
+/// Width of the terminal on standard output, if it reports one.
 pub fn terminal_columns() -> Option<u16> {
-    Table::new().width()
+    Table::new().width().filter(|columns| *columns > 0)
 }
 
 /// Names and values, one pair a line; pairs without a value are left out.
@@ -131,10 +125,13 @@ pub fn indented(text: &str) -> String {
     text.lines().map(|line| format!("  {line}\n")).collect()
 }
 
+/// Removes the padding at the end of each line, also where it is inside a colour.
 fn trimmed(text: &str) -> String {
-    text.lines()
-        .map(|line| format!("{}\n", line.trim_end()))
-        .collect()
+    let line = |line: &str| match line.strip_suffix(RESET) {
+        Some(line) => format!("{}{RESET}\n", line.trim_end()),
+        None => format!("{}\n", line.trim_end()),
+    };
+    text.lines().map(line).collect()
 }
 
 /// What a workload or another user named must not steer the terminal, nor break a row.
@@ -172,17 +169,4 @@ pub fn markup(text: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_words_give_way_before_names_do_and_headings_never() {
-        let titles = ["NAME", "STATE", "DEVICES"].map(str::to_owned);
-        let row = ["finetune-llama", "succeeded", "2 (simulated-by-hand)"].map(str::to_owned);
-        let widths = |columns| whole_words(&titles, &[row.to_vec()], columns);
-        assert_eq!(widths(80), [14, 9, 19]);
-        assert_eq!(widths(40), [14, 9, 11]);
-        assert_eq!(widths(34), [12, 9, 7]);
-        assert_eq!(widths(10), [4, 9, 7]);
-    }
-}
+mod tests;

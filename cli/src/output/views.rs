@@ -49,13 +49,10 @@ use super::amounts::{
     ago, bytes, duration, duration_ms, gpu_hours, memory, metric, milli, moment, money,
 };
 use super::spec::{command_line, devices_asked, on_disconnect, tags};
-use super::tables::{indented, pairs, plain, table, table_of_values};
+use super::tables::{indented, pairs, plain, ranked_table, table, table_of_values};
 use crate::priorities::shown;
 use platform_proto::http::*;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// On a terminal with fewer columns, a list of runs leaves out what `runs show` tells.
-const ROOM_FOR_ALL: u16 = 100;
 
 /// From start to end, or until now.
 /// How long the last attempt ran, or has run: a run that was stopped and waits again grows no older.
@@ -104,36 +101,33 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
     rows.extend(list.arrays.iter().map(|array| array_row(array, now_us)));
     rows.sort_by_key(|row| std::cmp::Reverse(number(&row[0])));
     let mut columns = vec![
-        "run",
-        "name",
-        "state",
-        "pool",
-        "priority",
-        "user",
-        "tags",
-        "devices",
-        "took",
-        "cost",
-        "submitted",
+        ("run", 0),
+        ("name", 2),
+        ("state", 1),
+        ("pool", 8),
+        ("priority", 9),
+        ("user", 6),
+        ("tags", 10),
+        ("devices", 4),
+        ("duration", 3),
+        ("cost", 7),
+        ("submitted", 5),
     ];
     // Where every run has the usual priority, or all are in one pool, there is nothing to tell.
     let all_are = |place: usize, usual: &str| rows.iter().all(|row| row[place] == usual);
-    let is_narrow = paint.columns.is_some_and(|columns| columns < ROOM_FOR_ALL);
     let left_out = [
         ("pool", all_are(3, &rows[0][3])),
         ("priority", all_are(4, "")),
-        ("user", is_narrow),
-        ("cost", is_narrow),
     ];
     for (column, _) in left_out.into_iter().filter(|(_, is_left_out)| *is_left_out) {
-        if let Some(place) = columns.iter().position(|known| *known == column) {
+        if let Some(place) = columns.iter().position(|(known, _)| *known == column) {
             columns.remove(place);
             for row in &mut rows {
                 row.remove(place);
             }
         }
     }
-    let mut text = table(&columns, rows, paint);
+    let mut text = ranked_table(&columns, rows, paint);
     text.push_str(&never_started(list));
     if let Some(array) = list.arrays.first() {
         text.push_str(&format!(
@@ -202,8 +196,15 @@ pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
             ]
         })
         .collect();
-    table(
-        &["run", "name", "state", "user", "tags", "started"],
+    ranked_table(
+        &[
+            ("run", 0),
+            ("name", 2),
+            ("state", 1),
+            ("user", 4),
+            ("tags", 5),
+            ("started", 3),
+        ],
         rows,
         paint,
     )
@@ -408,7 +409,7 @@ fn tracked_text(tracked: &TrackedRun, paint: Paint) -> String {
             .collect();
         text.push_str(&format!(
             "\n{}",
-            table(&["parameter", "value"], rows, paint)
+            ranked_table(&[("parameter", 0), ("value", 0)], rows, paint)
         ));
     }
     if !tracked.metrics.is_empty() {

@@ -14,19 +14,20 @@ const NOTES: &str = "/v1/adoption/notes";
 pub const EXAMPLES: &str = "\
 Examples:
   platform adoption note deployment \"fraud model on a cloud endpoint\"
-  platform adoption note experiment --count 12 --date 2026-11-20 \"sweep on rented GPUs\"
+  platform adoption note experiment --count 12 --date 2026-11-20 \\
+      \"sweep on rented GPUs\"
   platform adoption note help --count 4 \"questions in the chat\"";
 
 /// `platform adoption note`.
 #[derive(Debug, Subcommand)]
 pub enum Note {
-    /// Count models that were deployed without the platform
+    /// Record models that were deployed without the platform
     Deployment(Counted),
-    /// Count experiments that were not logged and ran on other machines
+    /// Record untracked experiments that ran on other machines
     Experiment(Counted),
-    /// Count requests for help that came by chat, mail or in person
+    /// Record help requests made by chat, e-mail or in person
     Help(Counted),
-    /// The notes, newest first
+    /// List notes, newest first
     List,
     /// Remove a note
     Remove {

@@ -4,15 +4,19 @@ use crate::client::{Client, with_query};
 use crate::commands::Outcome;
 use crate::failure::exit;
 use crate::output::Printer;
+use crate::output::markdown::rendered;
 use crate::parse;
 use clap::{Args, ValueEnum};
 use coordinator_reports::adoption::{PeriodReport, csv, html, markdown};
 
 const EXAMPLES: &str = "\
 Examples:
-  platform adoption report                      last week
+  # last week
+  platform adoption report
+
   platform adoption report --week 2026-W46 --no-names --format html > week.html
-  platform adoption report --quarter last --deployment-cost 1500 --format html > quarter.html";
+  platform adoption report --quarter last --deployment-cost 1500 --format html \\
+      > quarter.html";
 
 /// `platform adoption report`.
 #[derive(Debug, Args)]
@@ -30,9 +34,9 @@ pub struct Report {
     /// Leave out the names of people, to pass the report on
     #[arg(long)]
     no_names: bool,
-    /// How to print it
-    #[arg(long, value_name = "FORMAT", default_value = "md")]
-    format: Format,
+    /// Output format; without this option, a terminal shows the Markdown rendered [default: md]
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<Format>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -62,10 +66,11 @@ pub async fn run(client: &Client, printer: &Printer, args: Report) -> Outcome {
         .get(&with_query("/v1/adoption/report", &query))
         .await?;
     match args.format {
-        Format::Md => printer.result(&report, |_| markdown(&report))?,
-        Format::Html => printer.result(&report, |_| html(&report))?,
-        Format::Json => printer.document(&report)?,
-        Format::Csv => {
+        None => printer.result(&report, |paint| rendered(&markdown(&report), paint))?,
+        Some(Format::Md) => printer.result(&report, |_| markdown(&report))?,
+        Some(Format::Html) => printer.result(&report, |_| html(&report))?,
+        Some(Format::Json) => printer.document(&report)?,
+        Some(Format::Csv) => {
             printer.result(&report, |_| csv(&report))?;
             if report.incomplete {
                 printer.note(

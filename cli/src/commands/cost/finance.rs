@@ -14,22 +14,24 @@ use std::path::PathBuf;
 /// What finance asks for.
 #[derive(Debug, Subcommand)]
 pub enum Finance {
-    /// Write a month's costs as a FOCUS 1.2 file, by day and by run or model version
+    /// Export a month's daily costs as a FOCUS 1.2 file
     #[command(after_help = "\
 Examples:
   platform cost export --format focus --month 2026-11 > november.csv
   platform cost export --month last --output november.parquet")]
     Export(Export),
-    /// A month's costs by cost centre, with each one's part of the shared cost
+    /// Report a month's direct and shared costs by cost centre
     #[command(
         visible_alias = "showback",
         after_help = "\
 Examples:
-  platform cost chargeback                      this month so far
+  # this month so far
+  platform cost chargeback
+
   platform cost chargeback --month 2026-11 --format spreadsheet > november.csv"
     )]
     Chargeback(Chargeback),
-    /// Prices and discounts over time: past, current and announced
+    /// List past, current and scheduled prices and discounts
     Prices,
 }
 

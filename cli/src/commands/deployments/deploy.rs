@@ -23,13 +23,21 @@ use tokio::sync::mpsc;
 
 const EXAMPLES: &str = "\
 Examples:
-  platform deploy                                     the newest model of this folder's project, in staging
-  platform deploy document-classifier                 try the newest version and serve it in staging
-  platform deploy document-classifier --production    and then in production, step by step
-  platform deploy churn --production --override memory=64G --reason \"the feature table is held in memory\"
-  platform deploy churn --production --override 'metric=rmse<=3.5' --reason \"a regression has no accuracy\"
+  # the newest model of this folder's project, in staging
+  platform deploy
 
-Overrides: replicas, gpus, cpu, memory, metric. What goes beyond the defaults wants a reason; what would leave
+  # try the newest version and serve it in staging
+  platform deploy document-classifier
+
+  # and then in production, step by step
+  platform deploy document-classifier --production
+
+  platform deploy churn --production --override memory=64G \\
+      --reason \"the feature table is held in memory\"
+  platform deploy churn --production --override 'metric=rmse<=3.5' \\
+      --reason \"a regression has no accuracy\"
+
+Overrides: replicas, gpus, cpu, memory, metric. What goes beyond the defaults wants a reason; what would leave \
 production with one replica, or untried, wants a second person: platform approvals list";
 
 /// `platform deploy`.

@@ -11,18 +11,32 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  platform run --tag team=nlp train.py --epochs 3         a script; what follows it is its own
-  platform run --tag team=nlp notebook.ipynb              a notebook, executed as it is
+  # a script; what follows it is its own
+  platform run --tag team=nlp train.py --epochs 3
+
+  # a notebook, executed as it is
+  platform run --tag team=nlp notebook.ipynb
+
   platform run --gpus 2 --tag team=nlp -- torchrun --nproc-per-node 2 train.py
   platform run --gpu-fraction 0.5 --gpu-memory 20G --tag team=nlp train.py
-  platform run --after run-17 --tag team=nlp evaluate.py  starts once run-17 has succeeded
-  platform run --array 0-99%8 --tag team=nlp train.py     a hundred runs, eight at once
-  platform run --sweep lr=0.1,0.01 --sweep depth=2..6 --tag team=nlp train.py --lr {lr} --depth {depth}
-  platform run --dry-run train.py                         the plan and the price, nothing submitted
-  platform run --dev train.py                             here and now, without the platform
 
-Defaults can stand in platform.toml beside the script, under the same names (gpu_fraction = 0.5) and
-the tables [tags] and [env]; flags win. What git ignores or .platformignore names is not uploaded.
+  # starts once run-17 has succeeded
+  platform run --after run-17 --tag team=nlp evaluate.py
+
+  # a hundred runs, eight at once
+  platform run --array 0-99%8 --tag team=nlp train.py
+
+  platform run --sweep lr=0.1,0.01 --sweep depth=2..6 --tag team=nlp train.py \\
+      --lr {lr} --depth {depth}
+
+  # the plan and the price, nothing submitted
+  platform run --dry-run train.py
+
+  # here and now, without the platform
+  platform run --dev train.py
+
+Defaults can stand in platform.toml beside the script, under the same names (gpu_fraction = 0.5) and \
+the tables [tags] and [env]; flags win. What git ignores or .platformignore names is not uploaded. \
 Exits with the workload's own exit code. Ctrl-C detaches: the run goes on.";
 
 const DEVICES: &str = "Devices";

@@ -13,9 +13,14 @@ use platform_proto::http::RunView;
 
 const EXAMPLES: &str = "\
 Examples:
-  platform logs run-17             what it has written until now
-  platform logs -f run-17          and what it writes from here on; exits with its exit code
-  platform logs run-17 > run.log   exactly the bytes, less terminal escapes (--raw keeps those too)";
+  # what it has written until now
+  platform logs run-17
+
+  # and what it writes from here on; exits with its exit code
+  platform logs -f run-17
+
+  # exactly the bytes, less terminal escapes (--raw keeps those too)
+  platform logs run-17 > run.log";
 
 /// `platform runs logs`.
 #[derive(Debug, Clone, Default, Args)]

@@ -32,9 +32,13 @@ impl Several {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  platform runs plot run-17                  all metrics that it has, if they are few
+  # all metrics that it has, if they are few
+  platform runs plot run-17
+
   platform runs plot run-17 loss val_loss
-  platform runs plot run-17,run-18 loss      the same metric of two runs")]
+
+  # the same metric of two runs
+  platform runs plot run-17,run-18 loss")]
 pub struct Plot {
     /// Run, or several with commas between them
     #[arg(value_name = "RUN", value_parser = Several::parse)]

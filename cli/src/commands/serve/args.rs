@@ -12,11 +12,11 @@ use toml::Table;
 /// The processes that read settings files.
 #[derive(Debug, Subcommand)]
 pub enum Service {
-    /// Start a coordinator alone, or one of a cluster
+    /// Start a coordinator, standalone or as part of a cluster
     Coordinator(Coordinator),
-    /// Start the agent of this node alone
+    /// Start, install or check the agent of this node
     Agent(Agent),
-    /// Start a gateway alone: it leads requests to the replicas of served models
+    /// Start a gateway that routes requests to model replicas
     Gateway(Gateway),
 }
 
@@ -135,9 +135,14 @@ fn joined(texts: &[String]) -> Option<String> {
 
 const COORDINATOR_EXAMPLES: &str = "\
 Examples:
-  platform coordinator                                                   one alone, for this machine
-  platform coordinator init --address one:7477                           the first of a cluster
-  platform coordinator join one:7477 --token-file - --address two:7477   one more: asks for a join token
+  # a standalone coordinator
+  platform coordinator
+
+  # the first of a cluster
+  platform coordinator init --address one:7477
+
+  # an additional one; prompts for a join token
+  platform coordinator join one:7477 --token-file - --address two:7477
 
 After `init` or `join`, `platform coordinator` alone starts it again.";
 
@@ -187,13 +192,15 @@ pub struct Coordinator {
 /// What a coordinator of a cluster does once, before it serves.
 #[derive(Debug, Subcommand)]
 pub enum First {
-    /// Begin a cluster, as its first coordinator
+    /// Create a cluster with this coordinator as its first member
     Init {
         /// Where the others, agents and clients will reach it
         #[arg(long, value_name = "HOST:PORT")]
         address: String,
     },
-    /// Join a cluster, as one more coordinator: --token or --token-file is a join token, from `platform cluster token`
+    /// Join a cluster as an additional coordinator
+    ///
+    /// Pass a join token from `platform cluster token` with --token or --token-file.
     Join {
         /// Any coordinator of the cluster
         #[arg(value_name = "HOST:PORT")]
@@ -206,10 +213,15 @@ pub enum First {
 
 const AGENT_EXAMPLES: &str = "\
 Examples:
-  platform cluster token --role agent --node node-7                  makes a join token for this node
-  platform agent --url https://one:7477 --join-file - --node node-7  asks for it, once; later starts need none of it
+  # makes a join token for this node
+  platform cluster token --role agent --node node-7
+
+  # prompts for the join token; later starts need none of these options
+  platform agent --url https://one:7477 --join-file - --node node-7
+
   platform tokens create --user node-7 --role agent --quiet > agent.token
-  platform agent --url http://127.0.0.1:7477 --token-file agent.token --node node-7 --data /srv/platform-agent";
+  platform agent --url http://127.0.0.1:7477 --token-file agent.token \\
+      --node node-7 --data /srv/platform-agent";
 
 /// `platform agent`.
 #[derive(Debug, Args)]
@@ -247,18 +259,24 @@ pub struct Agent {
 /// What else an agent's command can do.
 #[derive(Debug, Subcommand)]
 pub enum AgentVerb {
-    /// Make the agent a service of this machine that joins a cluster: program, settings, systemd units. Asked again,
-    /// it changes only what differs
+    /// Install the agent as a systemd service that joins a cluster
+    ///
+    /// Installs the program, its settings and its systemd units. Running it again changes only what differs.
     Install(Box<Install>),
-    /// Check what this node needs, and say what to fix: driver, container engine, disk, clock, coordinators
+    /// Check this node's driver, Docker, disk, clock and connectivity
     Doctor(Doctor),
 }
 
 const INSTALL_EXAMPLES: &str = "\
 Examples:
-  platform cluster token --role agent --node node-7         on any machine: makes a join token
-  sudo platform agent install --url https://one:7477 --join-file - --node node-7     asks for it
-  sudo platform agent install --dry-run                     what a newer program would change";
+  # on any machine: makes a join token
+  platform cluster token --role agent --node node-7
+
+  # prompts for the join token
+  sudo platform agent install --url https://one:7477 --join-file - --node node-7
+
+  # what a newer program would change
+  sudo platform agent install --dry-run";
 
 /// `platform agent install`.
 #[derive(Debug, Args)]
@@ -295,9 +313,13 @@ pub struct Doctor {
 
 const GATEWAY_EXAMPLES: &str = "\
 Examples:
-  platform tokens create --user gateway-1 --role gateway --quiet > gateway.token     the token that it needs
-  platform gateway --url http://127.0.0.1:7477 --token-file gateway.token --listen 127.0.0.1:7481
-  platform gateway --token-file gateway.token --listen 0.0.0.0:443 --certificate chain.pem --key key.pem
+  # the token that it needs
+  platform tokens create --user gateway-1 --role gateway --quiet > gateway.token
+
+  platform gateway --url http://127.0.0.1:7477 --token-file gateway.token \\
+      --listen 127.0.0.1:7481
+  platform gateway --token-file gateway.token --listen 0.0.0.0:443 \\
+      --certificate chain.pem --key key.pem
 
 Two gateways side by side make the restart of one a matter of nobody: stop one, and the other serves on.";
 

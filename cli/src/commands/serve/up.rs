@@ -29,9 +29,15 @@ const AGENT_STOPS_WITHIN: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
-  platform up                                        with this machine's NVIDIA devices, if any
-  platform up --devices 8xA100-80G                   eight simulated A100 where there is none
-  platform up --devices 4xA100-80G,4xT4              mixed models
+  # with this machine's NVIDIA devices, if any
+  platform up
+
+  # eight simulated A100 where there is none
+  platform up --devices 8xA100-80G
+
+  # mixed models
+  platform up --devices 4xA100-80G,4xT4
+
   platform up --data /srv/platform --listen 127.0.0.1:7478
 
 Ctrl-C stops the platform, not the runs: they go on and are adopted at the next `platform up`.";

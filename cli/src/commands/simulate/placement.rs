@@ -12,14 +12,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const EXAMPLES: &str = "\
-Without --order, each line `<index>,<pod name>` on standard input is answered at once with a line
-`<node>,<gpu>:<thousandths>|...`; a lone comma is a refusal. With --order and --out, a whole order is
-decided. Needs no server: the policy is the coordinator's own, and all it knows beforehand are the
+Without --order, each line `<index>,<pod name>` on standard input is answered at once with a line \
+`<node>,<gpu>:<thousandths>|...`; a lone comma is a refusal. With --order and --out, a whole order is \
+decided. Needs no server: the policy is the coordinator's own, and all it knows beforehand are the \
 nodes and the list of pods.
 
 Examples:
-  platform simulate placement --nodes nodes.csv --pods pods.csv --order order.txt --out decisions.csv
-  echo 0,openb-pod-0017 | platform simulate placement --nodes nodes.csv --pods pods.csv";
+  platform simulate placement --nodes nodes.csv --pods pods.csv \\
+      --order order.txt --out decisions.csv
+  echo 0,openb-pod-0017 | platform simulate placement --nodes nodes.csv \\
+      --pods pods.csv";
 
 /// `platform simulate placement`.
 #[derive(Debug, Args)]

@@ -20,20 +20,26 @@ const SECOND_US: f64 = 1e6;
 const PLAIN_AGE_BOUND_MS: u64 = 12 * 86_400_000;
 
 const EXAMPLES: &str = "\
-The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name;
+The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name; \
 times in seconds. Durations are known to the policy only once a run has ended. The cluster is JSON:
   {\"mode\": \"shared\", \"nodes\": [{\"prefix\": \"n\", \"count\": 176, \"gpus\": 8}],
-   \"tenants\": {\"nlp\": {\"quota\": 256}}, \"preempt_overhead\": {\"1\": 7, \"8\": 30, \"inf\": 60}}
+   \"tenants\": {\"nlp\": {\"quota\": 256}},
+   \"preempt_overhead\": {\"1\": 7, \"8\": 30, \"inf\": 60}}
 In the mode \"partition\" each entry of nodes names its tenant, and nobody borrows.
 
 Examples:
-  platform simulate queue --jobs jobs.csv.gz --cluster cluster.json --out schedule.csv
-  platform simulate queue --jobs jobs.csv --cluster cluster.json --out schedule.csv --history before.csv --json
-  platform simulate queue --jobs jobs.csv --cluster cluster.json --out schedule.csv --policy platform --order fifo";
+  platform simulate queue --jobs jobs.csv.gz --cluster cluster.json \\
+      --out schedule.csv
+  platform simulate queue --jobs jobs.csv --cluster cluster.json \\
+      --out schedule.csv --history before.csv --json
+  platform simulate queue --jobs jobs.csv --cluster cluster.json \\
+      --out schedule.csv --policy platform --order fifo";
 
 /// `platform simulate queue`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, override_usage = "\
+platform simulate queue [OPTIONS] --jobs <FILE> --cluster <FILE>
+       --out <FILE>")]
 pub struct Queue {
     /// Runs to schedule: CSV, gzipped or not
     #[arg(long, value_name = "FILE")]
@@ -206,17 +212,17 @@ fn summary(report: &Report, paint: Paint) -> String {
             ]
         })
         .collect();
-    let tenants = tables::table(
+    let tenants = tables::ranked_table(
         &[
-            "TENANT",
-            "RUNS",
-            "QUOTA",
-            "GPU HOURS",
-            "WAITS",
-            "P99",
-            "LONGEST",
-            "SATISFIED",
-            "VIOLATED",
+            ("tenant", 0),
+            ("runs", 2),
+            ("quota", 3),
+            ("GPU hours", 5),
+            ("mean wait", 1),
+            ("p99", 2),
+            ("longest", 6),
+            ("satisfied", 4),
+            ("violated", 4),
         ],
         rows,
         paint,

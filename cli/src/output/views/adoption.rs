@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::{gpu_hours, moment};
-use crate::output::tables::{csv_cell, pairs, plain, table};
+use crate::output::tables::{csv_cell, pairs, plain, ranked_table};
 use platform_proto::http::AdoptionReport;
 
 /// "82%"; absent: nobody used anything.
@@ -40,10 +40,10 @@ pub fn adoption(report: &AdoptionReport, paint: Paint) -> String {
                 gpu_hours(total.gpu_us),
             ]
         });
-        let head = ["user", "command", "nodes", "GPU hours"];
+        let head = [("user", 0), ("command", 2), ("nodes", 3), ("GPU hours", 1)];
         text.push_str(&format!(
             "\noff-platform use\n{}",
-            table(&head, rows.collect(), paint)
+            ranked_table(&head, rows.collect(), paint)
         ));
     }
     text.push_str(&format!(

@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::{money, money_figure};
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table};
 use coordinator_core::model::Zone;
 use platform_proto::http::BudgetView;
 
@@ -50,18 +50,18 @@ pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
             ]
         })
         .collect();
-    let mut text = table(
+    let mut text = ranked_table(
         &[
-            "budget",
-            "of",
-            "period",
-            "amount",
-            "spent",
-            "",
-            "per hour",
-            "at its end",
-            "reached on",
-            "state",
+            ("budget", 0),
+            ("scope", 6),
+            ("period", 5),
+            ("amount", 2),
+            ("spent", 2),
+            ("used", 3),
+            ("per hour", 8),
+            ("forecast", 4),
+            ("reached on", 7),
+            ("state", 1),
         ],
         rows,
         paint,

@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::{ago, duration, memory, metric, milli, moment};
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::{
     ApprovalList, ApprovalView, DeploymentList, DeploymentView, MetricLatest, ModelView,
     ReleaseView, TrafficHistory,
@@ -54,8 +54,15 @@ pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
             ]
         })
         .collect();
-    let heading = ["model", "production", "state", "replicas", "tenant", "url"];
-    table(&heading, rows, paint)
+    let heading = [
+        ("model", 0),
+        ("production", 2),
+        ("state", 1),
+        ("replicas", 3),
+        ("tenant", 5),
+        ("url", 4),
+    ];
+    ranked_table(&heading, rows, paint)
 }
 
 /// `platform deployments traffic`.
@@ -117,10 +124,17 @@ pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> Str
         })
         .collect();
     let heading = [
-        "release", "state", "replicas", "requests", "each", "by", "since", "runs",
+        ("release", 0),
+        ("state", 1),
+        ("replicas", 2),
+        ("requests", 3),
+        ("per replica", 5),
+        ("by", 6),
+        ("since", 4),
+        ("runs", 7),
     ];
     text.push('\n');
-    text.push_str(&table(&heading, rows, paint));
+    text.push_str(&ranked_table(&heading, rows, paint));
     for release in &deployment.releases {
         text.push_str(&notes(release));
     }
@@ -207,8 +221,15 @@ pub fn release_history(deployment: &DeploymentView, paint: Paint) -> String {
     }
     steps.sort_by_key(|(moment, _)| std::cmp::Reverse(*moment));
     let rows = steps.into_iter().map(|(_, row)| row).collect();
-    table(
-        &["when", "release", "state", "for", "by", "why"],
+    ranked_table(
+        &[
+            ("when", 0),
+            ("release", 1),
+            ("state", 2),
+            ("duration", 5),
+            ("by", 4),
+            ("reason", 3),
+        ],
         rows,
         paint,
     )
@@ -443,10 +464,10 @@ pub fn approvals(list: &ApprovalList, now_us: u64, paint: Paint) -> String {
     let heading = [
         "release",
         "state",
-        "asked by",
+        "requested by",
         "needed for",
-        "answered by",
-        "ends in",
+        "decided by",
+        "expires in",
     ];
     table(&heading, rows, paint)
 }

@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::metric;
-use crate::output::tables::{markup, plain, table};
+use crate::output::tables::{markup, plain, ranked_table};
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -53,7 +53,8 @@ pub fn drift(drift: &Drift, paint: Paint) -> String {
         return format!("{NOTHING}\n");
     }
     let rows = drift.columns.iter().map(|column| cells(column).to_vec());
-    table(&HEADING, rows.collect(), paint)
+    let heading: Vec<_> = HEADING.into_iter().zip([0, 2, 3, 1]).collect();
+    ranked_table(&heading, rows.collect(), paint)
 }
 
 fn cells(column: &ColumnDrift) -> [String; 4] {

@@ -3,7 +3,7 @@
 use crate::output::Paint;
 use crate::output::amounts::{gpu_hours, money, money_figure};
 use crate::output::sheet::{Cell, Sheet};
-use crate::output::tables::{plain, table};
+use crate::output::tables::{plain, ranked_table, table};
 use coordinator_core::model::Zone;
 use platform_proto::http::{
     ChargebackReport, ChargebackRow, CostReport, CostRow, PolicyView, PriceHistory, SharedCost,
@@ -96,13 +96,13 @@ fn amounts(row: &ChargebackRow) -> [u64; 5] {
 /// `platform cost chargeback`.
 pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> String {
     let heading = [
-        "cost centre",
-        "GPU hours",
-        "saved",
-        "usage",
-        "idle GPUs",
-        "platform",
-        "total",
+        ("cost centre", 0),
+        ("GPU hours", 3),
+        ("saved", 6),
+        ("usage", 2),
+        ("idle GPUs", 4),
+        ("platform", 5),
+        ("total", 1),
     ];
     let shown = if report.shared_cost.is_some() {
         heading.len()
@@ -124,7 +124,7 @@ pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> Strin
     };
     format!(
         "{}in {}, from {} to {}{}\n{shared}\n",
-        table(&heading[..shown], rows.collect(), paint),
+        ranked_table(&heading[..shown], rows.collect(), paint),
         plain(&report.currency),
         zone.text(report.since_us),
         zone.text(report.until_us),

@@ -4,7 +4,7 @@ use super::faults;
 use crate::output::Paint;
 use crate::output::amounts::{duration_ms, memory, milli};
 use crate::output::spec::mark;
-use crate::output::tables::{indented, pairs, plain, table};
+use crate::output::tables::{indented, pairs, plain, ranked_table};
 use platform_proto::http::*;
 use std::collections::BTreeMap;
 
@@ -53,17 +53,17 @@ pub fn nodes(list: &NodeList, paint: Paint) -> String {
             ]
         })
         .collect();
-    table(
+    ranked_table(
         &[
-            "node",
-            "pool",
-            "state",
-            "devices",
-            "GPUs used",
-            "CPUs",
-            "memory",
-            "runs",
-            "note",
+            ("node", 0),
+            ("pool", 5),
+            ("state", 1),
+            ("devices", 3),
+            ("GPUs used", 2),
+            ("CPUs", 7),
+            ("memory", 8),
+            ("runs", 6),
+            ("note", 4),
         ],
         rows,
         paint,
@@ -130,16 +130,16 @@ fn devices(node: &NodeView, paint: Paint) -> String {
         .collect();
     format!(
         "\n{}",
-        table(
+        ranked_table(
             &[
-                "#",
-                "device",
-                "memory granted",
-                "share",
-                "wired",
-                "busy",
-                "memory used",
-                "runs"
+                ("#", 0),
+                ("device", 1),
+                ("memory granted", 5),
+                ("share", 2),
+                ("topology", 7),
+                ("busy", 4),
+                ("memory used", 6),
+                ("runs", 3)
             ],
             rows,
             paint

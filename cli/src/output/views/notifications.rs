@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::ago;
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::{ChannelView, NotificationSettings};
 
 /// A table of channels. Errors are too long for a cell, and follow below it.
@@ -25,16 +25,16 @@ pub fn channels(channels: &[ChannelView], now_us: u64, paint: Paint) -> String {
         ]
     };
     let heading = [
-        "name",
-        "owner",
-        "kind",
-        "to",
-        "state",
-        "waiting",
-        "delivered",
-        "topics",
+        ("name", 0),
+        ("owner", 2),
+        ("kind", 3),
+        ("to", 6),
+        ("state", 1),
+        ("waiting", 4),
+        ("delivered", 5),
+        ("topics", 7),
     ];
-    let mut text = table(&heading, channels.iter().map(row).collect(), paint);
+    let mut text = ranked_table(&heading, channels.iter().map(row).collect(), paint);
     for channel in channels {
         let name = format!("{} of {}", channel.name, channel.owner);
         if let Some((since_us, error)) = channel.failing_since_us.zip(channel.error.as_ref()) {

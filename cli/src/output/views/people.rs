@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::{gpu_hours, moment};
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::{
     NoteList, NoteSubject, NoteView, PeopleImported, PersonList, PersonRecord, PersonView, StayView,
 };
@@ -42,8 +42,15 @@ pub fn people(list: &PersonList, paint: Paint) -> String {
             stays(person),
         ]
     });
-    let heading = ["user", "name", "team", "OS users", "source", "counted"];
-    table(&heading, rows.collect(), paint)
+    let heading = [
+        ("user", 0),
+        ("name", 1),
+        ("team", 2),
+        ("OS users", 4),
+        ("source", 5),
+        ("counted", 3),
+    ];
+    ranked_table(&heading, rows.collect(), paint)
 }
 
 /// `platform people show`.
@@ -135,8 +142,15 @@ pub fn adoption_notes(list: &NoteList, paint: Paint) -> String {
             plain(&note.text),
         ]
     });
-    table(
-        &["note", "date", "kind", "count", "by", "text"],
+    ranked_table(
+        &[
+            ("note", 0),
+            ("date", 2),
+            ("kind", 1),
+            ("count", 3),
+            ("by", 5),
+            ("text", 4),
+        ],
         rows.collect(),
         paint,
     )

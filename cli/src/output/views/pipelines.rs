@@ -1,7 +1,7 @@
 //! Pipelines, their steps, and the lineage of models.
 
 use crate::output::spec::command_line;
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table, table};
 use crate::output::{Paint, amounts};
 use platform_proto::http::{Lineage, ModelDecisionView, PipelineView, RunView, StepView};
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,9 +94,17 @@ pub fn pipelines(list: &[PipelineView], now_us: u64, paint: Paint) -> String {
         ]
     };
     let heading = [
-        "run", "pipeline", "state", "steps", "started", "time", "cost", "by", "decision",
+        ("run", 0),
+        ("pipeline", 2),
+        ("state", 1),
+        ("steps", 6),
+        ("started", 3),
+        ("time", 4),
+        ("cost", 5),
+        ("by", 8),
+        ("decision", 7),
     ];
-    table(&heading, list.iter().map(row).collect(), paint)
+    ranked_table(&heading, list.iter().map(row).collect(), paint)
 }
 
 /// `platform pipelines show`.
@@ -132,7 +140,7 @@ pub fn pipeline(pipeline: &PipelineView, lists_all: bool, now_us: u64, paint: Pa
         ("decision", decisions.collect::<Vec<_>>().join("\n")),
     ]);
     if !pipeline.steps.is_empty() {
-        let heading = ["step", "run", "state", "time", "cost", "takes"];
+        let heading = ["step", "run", "state", "time", "cost", "inputs"];
         text += &format!(
             "\n{}",
             table(&heading, tree(pipeline, lists_all, now_us), paint)
@@ -293,7 +301,7 @@ pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
     let rows = lineage.steps.iter().map(row).collect();
     text += &format!(
         "\n{}",
-        table(&["step", "run", "code", "folder", "takes"], rows, paint)
+        table(&["step", "run", "code", "folder", "inputs"], rows, paint)
     );
     let data = lineage.steps.iter().flat_map(|step| {
         step.data.iter().map(|source| {

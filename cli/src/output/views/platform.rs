@@ -6,7 +6,7 @@ use crate::output::amounts::{
     ago, bytes, duration_ms, gpu_hours, memory, milli, moment, money, money_figure,
 };
 use crate::output::spec::mark;
-use crate::output::tables::{csv_cell, pairs, plain, table};
+use crate::output::tables::{csv_cell, pairs, plain, ranked_table, table};
 use coordinator_core::model::Zone;
 use platform_proto::http::*;
 use std::collections::BTreeMap;
@@ -42,16 +42,16 @@ pub fn pools(pools: &[PoolView], paint: Paint) -> String {
             ]
         })
         .collect();
-    table(
+    ranked_table(
         &[
-            "pool",
-            "nodes",
-            "devices",
-            "GPUs used",
-            "waiting",
-            "order",
-            "note",
-            "description",
+            ("pool", 0),
+            ("nodes", 4),
+            ("devices", 2),
+            ("GPUs used", 1),
+            ("waiting", 3),
+            ("order", 6),
+            ("note", 5),
+            ("description", 7),
         ],
         rows,
         paint,
@@ -104,12 +104,19 @@ pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
             row
         })
         .collect();
-    let mut heads = vec!["tenant", "pool"];
-    heads.extend(is_by_model.then_some("model"));
+    let mut heads = vec![("tenant", 0), ("pool", 1)];
+    heads.extend(is_by_model.then_some(("model", 1)));
     heads.extend([
-        "quota", "limit", "lends", "used", "of late", "borrowed", "lent", "waiting",
+        ("quota", 2),
+        ("limit", 5),
+        ("lend limit", 9),
+        ("used", 3),
+        ("recent use", 7),
+        ("borrowed", 6),
+        ("lent", 8),
+        ("waiting", 4),
     ]);
-    table(&heads, rows, paint)
+    ranked_table(&heads, rows, paint)
 }
 
 /// Who would be stopped, on a dry run.
@@ -299,8 +306,8 @@ pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
         let cells = [&one.what, &one.user, &one.tenant, &one.message];
         cells.map(|cell| plain(cell)).to_vec()
     });
-    let table = table(
-        &["what", "user", "tenant", "would have read"],
+    let table = ranked_table(
+        &[("request", 0), ("user", 2), ("tenant", 3), ("error", 1)],
         rows.collect(),
         paint,
     );
@@ -418,7 +425,16 @@ pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
         .collect();
     rows.push(line(&report.total, "total"));
     let cost = format!("cost ({})", report.currency);
-    let mut text = table(&[&report.by, "runs", "GPU hours", &cost], rows, paint);
+    let mut text = ranked_table(
+        &[
+            (report.by.as_str(), 0),
+            ("runs", 3),
+            ("GPU hours", 2),
+            (cost.as_str(), 1),
+        ],
+        rows,
+        paint,
+    );
     if !report.rows.is_empty() && report.rows.iter().all(|row| row.key.is_empty()) {
         let by = plain(&report.by);
         let flag = match report.by.as_str() {
@@ -441,8 +457,13 @@ pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
             })
             .collect();
         text.push_str("\nat these prices\n");
-        text.push_str(&table(
-            &["GPU", "per hour", "GPU hours", &cost],
+        text.push_str(&ranked_table(
+            &[
+                ("GPU", 0),
+                ("per hour", 2),
+                ("GPU hours", 3),
+                (cost.as_str(), 1),
+            ],
             rates,
             paint,
         ));
@@ -521,9 +542,17 @@ pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
             ]
         })
         .collect();
-    table(
+    ranked_table(
         &[
-            "token", "user", "tenant", "role", "state", "created", "expires", "owner", "last use",
+            ("token", 0),
+            ("user", 1),
+            ("tenant", 4),
+            ("role", 3),
+            ("state", 2),
+            ("created", 7),
+            ("expires", 5),
+            ("owner", 8),
+            ("last use", 6),
         ],
         rows,
         paint,
@@ -558,14 +587,14 @@ pub fn models(list: &ModelList, now_us: u64, paint: Paint) -> String {
             ]
         })
         .collect();
-    table(
+    ranked_table(
         &[
-            "model",
-            "tenant",
-            "newest",
-            "framework",
-            "run",
-            "registered",
+            ("model", 0),
+            ("tenant", 3),
+            ("latest", 1),
+            ("framework", 2),
+            ("run", 5),
+            ("registered", 4),
         ],
         rows,
         paint,

@@ -1,7 +1,7 @@
 //! Schedules and alerts.
 
 use crate::output::spec::command_line;
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table};
 use crate::output::{Paint, amounts};
 use platform_proto::http::{AlertView, Missed, Overlap, ScheduleView, Triggers};
 
@@ -74,8 +74,15 @@ pub fn schedules(list: &[ScheduleView], paint: Paint) -> String {
             last.unwrap_or_default(),
         ]
     };
-    table(
-        &["schedule", "owner", "state", "starts", "next", "last run"],
+    ranked_table(
+        &[
+            ("schedule", 0),
+            ("owner", 5),
+            ("state", 1),
+            ("trigger", 4),
+            ("next", 2),
+            ("last run", 3),
+        ],
         list.iter().map(row).collect(),
         paint,
     )
@@ -145,7 +152,11 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
         });
         text += &format!(
             "\n{}",
-            table(&["due", "because", "run", "state"], rows.collect(), paint)
+            ranked_table(
+                &[("due", 0), ("trigger", 3), ("run", 1), ("state", 2)],
+                rows.collect(),
+                paint
+            )
         );
     }
     text

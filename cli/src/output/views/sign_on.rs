@@ -2,7 +2,7 @@
 
 use crate::output::Paint;
 use crate::output::amounts::{ago, duration_ms};
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::{AccountView, SIGN_ON_CALLBACK, SignOnPolicy};
 
 /// The line of `platform policy show`. Empty without a provider.
@@ -69,13 +69,13 @@ pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
         ]
     };
     let heading = [
-        "user",
-        "e-mail",
-        "tenant",
-        "role",
-        "access",
-        "signed on",
-        "confirmed",
+        ("user", 0),
+        ("e-mail", 5),
+        ("tenant", 2),
+        ("role", 3),
+        ("access", 1),
+        ("last login", 4),
+        ("confirmed", 6),
     ];
-    table(&heading, accounts.iter().map(row).collect(), paint)
+    ranked_table(&heading, accounts.iter().map(row).collect(), paint)
 }

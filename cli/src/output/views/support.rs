@@ -4,7 +4,7 @@ use super::explanation;
 use crate::output::Paint;
 use crate::output::amounts::{ago, duration};
 use crate::output::escapes::Strip;
-use crate::output::tables::{indented, pairs, plain, table};
+use crate::output::tables::{indented, pairs, plain, ranked_table, table};
 use coordinator_core::model::Zone;
 use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionReport};
 use platform_proto::http::{BuddyList, CalendarKind, CalendarView, HelpView};
@@ -178,8 +178,15 @@ pub fn help_requests(requests: &[HelpView], now_us: u64, paint: Paint) -> String
             question,
         ]
     };
-    table(
-        &["id", "state", "user", "asked", "run", "question"],
+    ranked_table(
+        &[
+            ("id", 0),
+            ("state", 2),
+            ("user", 3),
+            ("created", 5),
+            ("run", 4),
+            ("question", 1),
+        ],
         requests.iter().map(row).collect(),
         paint,
     )
@@ -228,8 +235,15 @@ pub fn calendar(events: &[CalendarView], paint: Paint) -> String {
                 .unwrap_or_default(),
         ]
     };
-    table(
-        &["id", "next", "kind", "title", "place", "repeats"],
+    ranked_table(
+        &[
+            ("id", 0),
+            ("next", 2),
+            ("kind", 4),
+            ("title", 1),
+            ("place", 3),
+            ("repeats", 5),
+        ],
         events.iter().map(row).collect(),
         paint,
     )

@@ -3,7 +3,7 @@
 use super::platform::{quota_figure, quotas};
 use crate::output::Paint;
 use crate::output::amounts::{ago, moment};
-use crate::output::tables::{pairs, plain, table};
+use crate::output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::*;
 
 /// `platform tenants list`.
@@ -35,14 +35,14 @@ pub fn tenants(list: &TenantList, now_us: u64, paint: Paint) -> String {
             ]
         })
         .collect();
-    table(
+    ranked_table(
         &[
-            "tenant",
-            "live runs",
-            "under",
-            "weight",
-            "quotas",
-            "created",
+            ("tenant", 0),
+            ("live runs", 1),
+            ("parent", 3),
+            ("weight", 4),
+            ("quotas", 2),
+            ("created", 5),
         ],
         rows,
         paint,
@@ -80,7 +80,7 @@ fn exceptions(exceptions: &[ExceptionView], paint: Paint) -> String {
             moment(one.since_us),
         ]
     });
-    let head = ["its containers have", "because", "by", "since"];
+    let head = ["exception", "reason", "by", "since"];
     table(&head, rows.collect(), paint)
 }
 

@@ -65,6 +65,6 @@ fn who_held_the_device_of_late_goes_second_and_is_told_why() {
         platform
             .cli(&["quotas", "show"])
             .expect(0)
-            .contains("OF LATE")
+            .contains("RECENT USE")
     );
 }

@@ -2,7 +2,7 @@
 
 use crate::commands::serve::install;
 use crate::output::Paint;
-use crate::output::tables::table;
+use crate::output::tables::ranked_table;
 use agent::runtime::docker::{About, toolkit};
 use agent::telemetry::Unusable;
 use serde::Serialize;
@@ -119,7 +119,11 @@ pub fn text(findings: &[Finding], paint: Paint) -> String {
             .map(str::to_owned)
             .into()
     });
-    table(&["what", "state", "found", "to do"], rows.collect(), paint)
+    ranked_table(
+        &[("check", 0), ("state", 1), ("found", 3), ("fix", 2)],
+        rows.collect(),
+        paint,
+    )
 }
 
 /// Judges everything, in the order in which a person reads it.

@@ -1,0 +1,96 @@
+//! Fits text and table columns into the width of a terminal without splitting a word.
+
+use unicode_width::UnicodeWidthStr;
+
+/// Spaces between columns.
+pub const GAP: u16 = 2;
+/// Rank of a column that is never hidden.
+pub const KEY: usize = 0;
+/// Cells up to this width stay on one line: `12m ago` and `0.25 EUR` are single values.
+const MAX_UNWRAPPED_WIDTH: usize = 20;
+
+/// The space that a column needs, and its importance.
+pub struct Column {
+    rank: usize,
+    /// Width with long cells wrapped.
+    min: usize,
+    /// Width with no cell wrapped.
+    max: usize,
+}
+
+impl Column {
+    /// Measures the cells of a column, including its heading.
+    pub fn measure<'a>(cells: impl Iterator<Item = &'a str> + Clone, rank: usize) -> Self {
+        let widest = |limit| {
+            let lines = cells.clone().flat_map(|cell| wrap(cell, limit));
+            lines.map(UnicodeWidthStr::width).max().unwrap_or(0)
+        };
+        Self {
+            rank,
+            min: widest(MAX_UNWRAPPED_WIDTH),
+            max: widest(usize::MAX),
+        }
+    }
+}
+
+/// The width at which to wrap each column, or `None` to hide it.
+///
+/// Columns get space in order of rank. One that does not fit is skipped, so a long URL hides only its own column.
+pub fn widths(columns: &[Column], terminal: usize) -> Vec<Option<usize>> {
+    let gap = usize::from(GAP);
+    let mut order: Vec<usize> = (0..columns.len()).collect();
+    order.sort_by_key(|index| columns[*index].rank);
+    let mut widths = vec![None; columns.len()];
+    // The last column has no gap after it.
+    let mut free = terminal + gap;
+    for index in order {
+        let column = &columns[index];
+        // The first column identifies the row and may draw a tree, so it wraps only as a last resort.
+        let width = if index == 0 { column.max } else { column.min };
+        if column.rank == KEY || width + gap <= free {
+            widths[index] = Some(width.min(free.saturating_sub(gap)));
+            free = free.saturating_sub(width + gap);
+        }
+    }
+    // Wrapped columns share the remaining space equally.
+    loop {
+        let before = free;
+        for (width, column) in widths.iter_mut().zip(columns) {
+            if let Some(width) = width
+                && *width < column.max
+                && free > 0
+            {
+                *width += 1;
+                free -= 1;
+            }
+        }
+        if free == before {
+            return widths;
+        }
+    }
+}
+
+/// Breaks text into lines at spaces. A word that is wider than `width` gets a line of its own.
+pub fn wrap(text: &str, width: usize) -> Vec<&str> {
+    let mut lines = Vec::new();
+    for mut rest in text.split('\n') {
+        while rest.width() > width {
+            let mut ends = rest
+                .match_indices(' ')
+                .map(|(at, _)| at)
+                .filter(|at| !rest[..*at].trim_end_matches(' ').is_empty());
+            let Some(first) = ends.next() else { break };
+            let fitting = ends.take_while(|at| rest[..*at].width() <= width);
+            let (line, tail) = rest.split_at(fitting.last().unwrap_or(first));
+            let (line, tail) = (line.trim_end_matches(' '), tail.trim_start_matches(' '));
+            if tail.is_empty() {
+                rest = line;
+                break;
+            }
+            lines.push(line);
+            rest = tail;
+        }
+        lines.push(rest);
+    }
+    lines
+}
