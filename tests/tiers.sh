@@ -10,9 +10,13 @@ DEFAULT_E2E=(
   deployments::a_registered_model_is_tried_staged_and_served
 )
 
-# Tests of all other crates run in the default tier, except these: they need Docker, PostgreSQL or root, or are slow.
+# Tests of all other crates run in the default tier, except these: they need Docker, PostgreSQL or root.
 SYSTEM=(
+  on_postgres
   runtime::docker::tests::
+  runtime::docker::firewall::tests::
+  crashes::a_container_that_does_not_listen
+  only_what_was_killed_and_cannot_end_hangs
 )
 
 # The long tier. These are also marked `#[ignore]`, so that a plain `cargo test` leaves them out.

@@ -104,10 +104,12 @@ pub fn write_snapshot(
     writer.write_all(&[SNAPSHOT_VERSION])?;
     writer.write_all(&length.to_le_bytes())?;
     writer.write_all(&metadata)?;
-    state.write(&mut writer).map_err(|source| CodecError::Encode {
-        what: "snapshot",
-        source,
-    })?;
+    state
+        .write(&mut writer)
+        .map_err(|source| CodecError::Encode {
+            what: "snapshot",
+            source,
+        })?;
     Ok(())
 }
 

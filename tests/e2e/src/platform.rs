@@ -1,5 +1,6 @@
 //! One platform in a folder of its own: started, killed, started again, asked by its own binary.
 
+use crate::binary::binary;
 use crate::http::Http;
 use crate::ports::free_address;
 use crate::wait::eventually;
@@ -10,28 +11,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use tempfile::TempDir;
-
-/// The `platform` binary: `$PLATFORM_BINARY`, else the one in the target folder of this test.
-pub fn binary() -> PathBuf {
-    if let Some(path) = std::env::var_os("PLATFORM_BINARY") {
-        return PathBuf::from(path);
-    }
-    let this =
-        std::env::current_exe().unwrap_or_else(|error| panic!("no path of this test: {error}"));
-    // target/debug/deps/TEST, or target/debug/BENCH.
-    let found = this
-        .ancestors()
-        .skip(1)
-        .take(2)
-        .map(|folder| folder.join("platform"))
-        .find(|path| path.is_file());
-    found.unwrap_or_else(|| {
-        panic!(
-            "no `platform` binary near {}: build it with `cargo build --package platform-cli`, or set PLATFORM_BINARY",
-            this.display()
-        )
-    })
-}
 
 /// How to start.
 #[derive(Debug, Clone)]

@@ -7,7 +7,7 @@
 use super::Run;
 
 /// Age bounds of waiting after which a run in a pool that shares time keeps its devices. Chosen on the Philly trace
-/// (benches/README.md).
+/// (docs/performance.md).
 const BOUNDS_UNTIL_KEPT: u64 = 12;
 
 /// A turn lasts the age bound divided by this: one hour for the default bound of one day.

@@ -12,7 +12,7 @@ pub const OVERDUE: u32 = 0;
 pub const LAST_LEVEL: u32 = 7;
 
 /// Where the second level begins, in thousandths of GPUs times microseconds: 3,200 GPU-seconds. Chosen on the Philly
-/// trace (benches/README.md).
+/// trace (docs/performance.md).
 const SECOND_LEVEL: u128 = 3_200 * 1_000 * 1_000_000;
 
 /// Where a level from the second on begins: at four times the one before.

@@ -1,8 +1,8 @@
 //! Reads of the audit: every entry once, in pages, and by whom, what, to what and when.
 
 use crate::place::{Place, on_each_database};
-use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 use coordinator_tracking::{AuditFilter, Tracking};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 
 on_each_database!(
     pages_in_order_and_pages_back_from_the_newest_have_every_entry_once,

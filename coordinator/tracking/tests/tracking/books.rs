@@ -2,11 +2,11 @@
 
 use crate::audit::audit_after;
 use crate::place::{Place, on_each_database};
+use coordinator_tracking::{BooksGap, CostBy, CostReport, Database, Tracking, TrackingError};
 use platform_spec::{
     AuditEntry, LedgerRow, NodeName, OutboxBody, OutboxRecord, PoolName, RunId, TenantName,
     UserName,
 };
-use coordinator_tracking::{BooksGap, CostBy, CostReport, Database, Tracking, TrackingError};
 use proptest::prelude::*;
 use std::path::Path;
 

@@ -14,7 +14,7 @@
 //! | `text`, `toml`, `python`, ... | does nothing; `text` may not show commands |
 //!
 //! A page without `platform up` or `platform coordinator` gets a platform with 8 simulated A100. To run some pages only:
-//! `PAGES=docs/nodes.md,README.md cargo test --package platform-e2e --test platform pages -- --nocapture`
+//! `PAGES=docs/nodes.md,README.md scripts/test e2e pages::`
 
 mod block;
 mod printed;
