@@ -198,6 +198,8 @@ def _patch_lightning(module: Any) -> None:
             self._of_steps: set[str] = set()
             self._of_epochs = {"epoch"}
             self._logged: dict[str, tuple[int, float]] = {}
+            self._seen: dict[str, Any] = {}
+            self._epoch_metrics: dict[str, Any] = {}
 
         def __reduce__(self) -> Any:
             # Some strategies send the trainer to other processes, which have no part in this run.
@@ -215,12 +217,24 @@ def _patch_lightning(module: Any) -> None:
 
         def on_train_epoch_end(self, trainer: Any, *_: Any) -> None:
             """After each epoch, with what was gathered in it."""
-            guarded(self._log, trainer, trainer.callback_metrics, self._of_steps, self._of_epochs)
+            # Kept, because reading the property again could start a reduction that the other processes never join.
+            self._epoch_metrics = trainer.callback_metrics
+            guarded(self._log, trainer, self._epoch_metrics, self._of_steps, self._of_epochs)
+
+        def on_train_epoch_start(self, trainer: Any, *_: Any) -> None:
+            """Picks up what the module logged in its own `on_train_epoch_end`, which runs after ours."""
+            guarded(self._log, trainer, self._epoch_metrics, self._of_steps, self._of_epochs)
+
+        on_train_end = on_train_epoch_start
 
         def _log(self, trainer: Any, metrics: Any, others: set[str], ours: set[str]) -> None:
+            # Lightning keeps stale tensors. Compared by identity, because a new value may equal the last one.
+            fresh = {name: value for name, value in metrics.items() if self._seen.get(name) is not value}
             # Both collections go on holding what the other one had, as it was then.
-            found = _numbers(metrics, others)
-            ours |= found.keys()
+            found = _numbers(fresh, others)
+            self._seen.update({name: fresh[name] for name in found})
+            # Not `|=`: with a dict view it makes a new set and leaves the caller's unchanged.
+            ours.update(found)
             # An epoch may end where its validation has just ended.
             new = {
                 name: value for name, value in found.items() if self._logged.get(name) != (trainer.global_step, value)

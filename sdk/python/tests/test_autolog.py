@@ -145,13 +145,20 @@ def test_lightning_logs_steps_and_epochs(script, store, online):
                 self.log("epoch_loss", loss, on_step=False, on_epoch=True)
                 return loss
 
+            def on_train_epoch_end(self):
+                self.log("epochs_done", self.current_epoch + 1.0)
+
+            def validation_step(self, batch, place):
+                self.log("val_constant", 1.0)
+
             def configure_optimizers(self):
                 return torch.optim.SGD(self.parameters(), 0.1)
 
         quiet = dict(logger=False, enable_checkpointing=False, enable_progress_bar=False, accelerator="cpu")
         trainer = lightning.Trainer(max_epochs=2, log_every_n_steps=1, **quiet)
         before = len(trainer.callbacks)
-        trainer.fit(Line(), torch.utils.data.DataLoader(torch.ones(4, 1)))
+        rows = torch.utils.data.DataLoader(torch.ones(4, 1))
+        trainer.fit(Line(), rows, rows)
         assert len(trainer.callbacks) == before
         """,
         **online,
@@ -159,6 +166,8 @@ def test_lightning_logs_steps_and_epochs(script, store, online):
     series = store.series()
     assert [step for step, _ in series["loss"]] == list(range(1, 9))
     assert [step for step, _ in series["epoch_loss"]] == [4, 8]
+    assert series["epochs_done"] == [(4, 1.0), (8, 2.0)]
+    assert series["val_constant"] == [(4, 1.0), (8, 1.0)]
     assert store.records(kind="params")[0]["params"]["model_class"] == "Line"
 
 

@@ -252,8 +252,15 @@ def test_what_it_cannot_do_is_refused(url, path, body, status, words):
 
 @pytest.mark.system
 def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
+    import transformers
+
     pipeline, (prompt, *_), wanted = KINDS["transformers_generator"][1]()
     url = serve(pipeline)
+    if transformers.__version__.startswith("4.41."):
+        # This release omits the prompt's special tokens, which 4.46, 5 and the server add. Its public option is no
+        # use: it is also passed to `generate`, which rejects it.
+        pipeline._preprocess_params["add_special_tokens"] = True
+        wanted = [pipeline(prompt)]
     assert url.serving.model.most_rows_together > 1
     status, told = url.ask({"prompt": prompt, "max_tokens": 4, "temperature": 0}, "/v1/completions")
     assert status == 200, told
