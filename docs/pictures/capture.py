@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -68,6 +69,20 @@ def wait_until(condition: Callable[[], bool]) -> None:
         time.sleep(0.5)
 
 
+def stop_runs(cluster: Cluster) -> None:
+    """Stops all runs and waits until they have ended. Runs outlive the servers."""
+
+    def active() -> list[str]:
+        table = cluster.run("runs list --quiet --limit 100")
+        return re.findall(r"^(\w+-\d+) .* (?:queued|assigned|preparing|running|stopping) ", table, re.MULTILINE)
+
+    for run in active():
+        # The run may have ended in the meantime.
+        with contextlib.suppress(subprocess.CalledProcessError):
+            cluster.run(f"stop --quiet --yes {run}")
+    wait_until(lambda: not active())
+
+
 def stop_launchers(home: Path) -> None:
     """Stops the launchers whose sockets are in `home`. A launcher outlives its agent."""
     for process in Path("/proc").glob("[0-9]*"):
@@ -88,6 +103,7 @@ def start(cluster: Cluster) -> None:
         (cluster.home / f"{node}.token").write_text(cluster.run(f"tokens create --user {node} --role agent --quiet"))
         cluster.spawn(f"agent --url {url} --token-file {node}.token --node {node} --data {node} --devices {devices}")
     wait_until(lambda: cluster.run("nodes list").count(" ready ") == len(NODES))
+    cluster.cleanup.callback(stop_runs, cluster)
     for team, gpus in QUOTAS.items():
         cluster.run(f"tenants create {team}")
         cluster.run(f"quotas set {team} --gpus {gpus}")
@@ -100,15 +116,7 @@ def train(cluster: Cluster) -> dict[str, tuple[str, str, int]]:
     (cluster.project / "requirements.txt").write_text("scikit-learn>=1.5,<2\n")
 
     def submit(team: str, arguments: str) -> str:
-        run = cluster.run(f"run --detach --quiet --env OMP_NUM_THREADS=1 {arguments}", team)
-        # Runs outlive the servers, so they have to be stopped first.
-        cluster.cleanup.callback(stop, run)
-        return run
-
-    def stop(run: str) -> None:
-        with contextlib.suppress(subprocess.CalledProcessError):
-            cluster.run(f"stop --quiet {run}")
-            cluster.run(f"runs wait --quiet {run}")
+        return cluster.run(f"run --detach --quiet --env OMP_NUM_THREADS=1 {arguments}", team)
 
     grid = "--sweep lr=0.0003,0.001,0.01 --sweep hidden=16,64 --at-most 2"
     sweep = submit("vision", f"--name digits-sweep {grid} train.py --lr {{lr}} --hidden {{hidden}}")
