@@ -58,10 +58,10 @@ Examples:
     /// Grant a security exception to a tenant's new containers
     #[command(after_help = "\
 Exceptions:
-  writable-root   the files of its images can be changed, until the container ends
+  writable-root   image files can be changed until the container ends
   host-network    the node's network instead of one of its own
-  many-processes  as many processes as the node can bear
-  infiniband      the node's InfiniBand adapters, by which gangs train faster
+  many-processes  no limit on the number of processes
+  infiniband      the node's InfiniBand adapters, for multi-node training
 
 Example:
   platform tenants allow nlp writable-root \\

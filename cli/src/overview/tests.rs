@@ -53,6 +53,10 @@ fn every_summary_fits_on_one_line() {
         let help = parent.clone().term_width(80).render_help().to_string();
         for command in visible(&parent) {
             let about = command.get_about().expect("a summary").to_string();
+            let about = match command.get_visible_aliases().next() {
+                Some(alias) => format!("{about} [alias: {alias}]"),
+                None => about,
+            };
             if !help.lines().any(|line| line.ends_with(&about)) {
                 wrapped.push(about);
             }

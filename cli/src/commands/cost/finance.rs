@@ -20,7 +20,7 @@ Examples:
   platform cost export --format focus --month 2026-11 > november.csv
   platform cost export --month last --output november.parquet")]
     Export(Export),
-    /// Report a month's direct and shared costs by cost centre
+    /// Report a month's costs by cost centre
     #[command(
         visible_alias = "showback",
         after_help = "\

@@ -12,6 +12,8 @@ macro_rules! pages {
 /// Most questions come from people who train and serve models, so their pages rank higher.
 const USERS: f64 = 1.25;
 const OTHERS: f64 = 1.0;
+/// Benchmark results mention every feature, but do not explain how to use any.
+const FIGURES: f64 = 0.5;
 
 /// Name, weight and content. A test checks that no page of docs/ is missing.
 pub const PAGES: &[(&str, f64, &str)] = pages! {
@@ -24,7 +26,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "maintain.md" = OTHERS,
     "nodes.md" = OTHERS,
     "notifications.md" = OTHERS,
-    "performance.md" = OTHERS,
+    "performance.md" = FIGURES,
     "pipelines.md" = USERS,
     "run.md" = USERS,
     "scheduling.md" = OTHERS,
