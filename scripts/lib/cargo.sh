@@ -12,5 +12,5 @@ build_program() {
 
 # The program, and the libraries that end-to-end tests load into it.
 build_program_for_tests() {
-  build_program && cargo_for build fake-clock --package fake-nvml --lib
+  cargo_for build platform-cli --package fake-clock --package fake-nvml
 }

@@ -46,7 +46,9 @@ fn check_fresh(program: &Path) -> Result<(), String> {
     let built_at = modified(program).map_err(unreadable)?;
     // Makefile syntax: `PROGRAM: SOURCE...`, with a backslash before each space of a path.
     let rule = rule.replace("\\ ", "\0");
-    for source in rule.split_whitespace().skip(1) {
+    // A commit changes only what `--version` prints, and must not fail tests that are running.
+    let sources = rule.split_whitespace().skip(1);
+    for source in sources.filter(|source| !source.contains("/.git/")) {
         let source = PathBuf::from(source.replace('\0', " "));
         if !modified(&source).is_ok_and(|changed_at| changed_at <= built_at) {
             let (program, source) = (program.display(), source.display());
