@@ -50,6 +50,14 @@ pub fn main(version: &'static str) -> ExitCode {
         if let Some(cause) = friction::cause_of_usage(error.kind()) {
             note(cause);
         }
+        // Clap shows the help only if no option is set, and counts PLATFORM_URL and PLATFORM_TOKEN as options.
+        if error.kind() == clap::error::ErrorKind::MissingSubcommand {
+            let with_help = arguments.iter().cloned().chain(["-h".into()]);
+            if let Err(help) = args::definition().try_get_matches_from(with_help) {
+                eprint!("{}", help.render());
+                std::process::exit(error.exit_code());
+            }
+        }
         error.exit()
     });
     let global = &cli.global;

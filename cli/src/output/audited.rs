@@ -49,10 +49,10 @@ pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
             let rows = page.entries.iter().map(row).collect();
             let heading = [
                 ("entry", 0),
-                ("when", 4),
-                ("actor", 3),
+                ("when", 3),
+                ("actor", 2),
                 ("action", 1),
-                ("subject", 2),
+                ("subject", 4),
                 ("detail", 5),
             ];
             ranked_table(&heading, rows, paint)

@@ -6,8 +6,8 @@ use unicode_width::UnicodeWidthStr;
 pub const GAP: u16 = 2;
 /// Rank of a column that is never hidden.
 pub const KEY: usize = 0;
-/// Cells up to this width stay on one line: `12m ago` and `0.25 EUR` are single values.
-const MAX_UNWRAPPED_WIDTH: usize = 20;
+/// Cells up to this width stay on one line: `0.25 EUR` and `2026-11-23 08:00:00 UTC` are single values.
+const MAX_UNWRAPPED_WIDTH: usize = 23;
 
 /// The space that a column needs, and its importance.
 pub struct Column {
@@ -93,4 +93,17 @@ pub fn wrap(text: &str, width: usize) -> Vec<&str> {
         lines.push(rest);
     }
     lines
+}
+
+/// Ends each word that is wider than `width` with an ellipsis.
+pub fn shorten_words(text: &str, width: usize) -> String {
+    let shorten = |word: &str| {
+        if word.width() <= width {
+            return word.to_owned();
+        }
+        let starts = word.char_indices().map(|(at, _)| &word[..at]);
+        let start = starts.take_while(|start| start.width() < width).last();
+        format!("{}…", start.unwrap_or_default())
+    };
+    text.split(' ').map(shorten).collect::<Vec<_>>().join(" ")
 }

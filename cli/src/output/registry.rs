@@ -2,7 +2,7 @@
 
 use super::Paint;
 use super::amounts::bytes;
-use super::tables::{pairs, plain, table_of_values};
+use super::tables::{pairs, plain, side_by_side};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -111,7 +111,7 @@ pub fn differences(differences: &Differences, paint: Paint) -> String {
     });
     let size = row("size", differences.size_bytes.map(bytes));
     let rows = fields.chain([size]).chain(files).collect();
-    table_of_values(&["", &headings[0], &headings[1]], rows, paint)
+    side_by_side(&["", &headings[0], &headings[1]], rows, paint)
 }
 
 fn shown(value: &Value) -> String {

@@ -27,6 +27,48 @@ pub fn table_of_values(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -
     render(titles.collect(), &ranked, rows, paint)
 }
 
+/// A [`table_of_values`] with labels in its first column and one column for each compared item. A comparison is useless
+/// without one of them, so a terminal that is too narrow gets one table for each item.
+pub fn side_by_side(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
+    let titles: Vec<String> = heading.iter().map(|title| (*title).to_owned()).collect();
+    if !widths(&titles, &rows, KEY.., paint).contains(&None) {
+        return table_of_values(heading, rows, paint);
+    }
+    let item = |index: usize| {
+        let pick = |row: &Vec<String>| vec![row[0].clone(), row[index].clone()];
+        let both = [(heading[0], KEY), (heading[index], KEY)];
+        render(pick(&titles), &both, rows.iter().map(pick).collect(), paint)
+    };
+    (1..heading.len()).map(item).collect::<Vec<_>>().join("\n")
+}
+
+/// Shortens a name on a terminal, so that one long name does not hide the column for all rows.
+pub fn short_name(name: &str, paint: Paint) -> String {
+    match paint.columns {
+        Some(columns) => layout::shorten_words(name, usize::from(columns / 3).max(20)),
+        None => name.to_owned(),
+    }
+}
+
+/// The width at which to wrap each column, or `None` to hide it.
+fn widths(
+    titles: &[String],
+    rows: &[Vec<String>],
+    ranks: impl Iterator<Item = usize>,
+    paint: Paint,
+) -> Vec<Option<usize>> {
+    let Some(terminal) = paint.columns else {
+        return vec![Some(usize::MAX); titles.len()];
+    };
+    let column = |(index, rank): (usize, usize)| {
+        let cells = [titles].into_iter().chain(rows.iter().map(Vec::as_slice));
+        let cells = cells.filter_map(|row| row.get(index));
+        layout::Column::measure(cells.map(String::as_str), rank)
+    };
+    let columns: Vec<_> = (0..titles.len()).zip(ranks).map(column).collect();
+    layout::widths(&columns, terminal.into())
+}
+
 fn render(
     titles: Vec<String>,
     heading: &[(&str, usize)],
@@ -37,18 +79,7 @@ fn render(
         cell.push('-');
     }
     let terminal = paint.columns.map(usize::from);
-    let widths = match terminal {
-        Some(terminal) => {
-            let column = |(index, (_, rank)): (usize, &(&str, usize))| {
-                let cells = [&titles].into_iter().chain(&rows);
-                let cells = cells.filter_map(|row| row.get(index));
-                layout::Column::measure(cells.map(String::as_str), *rank)
-            };
-            let columns: Vec<_> = heading.iter().enumerate().map(column).collect();
-            layout::widths(&columns, terminal)
-        }
-        None => vec![Some(usize::MAX); heading.len()],
-    };
+    let widths = widths(&titles, &rows, heading.iter().map(|(_, rank)| *rank), paint);
     let cell = |text: &str, width: Option<usize>| Some(Cell::new(wrap(text, width?).join("\n")));
 
     let mut table = Table::new();

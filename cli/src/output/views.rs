@@ -49,7 +49,7 @@ use super::amounts::{
     ago, bytes, duration, duration_ms, gpu_hours, memory, metric, milli, moment, money,
 };
 use super::spec::{command_line, devices_asked, on_disconnect, tags};
-use super::tables::{indented, pairs, plain, ranked_table, table, table_of_values};
+use super::tables::{indented, pairs, plain, ranked_table, short_name, side_by_side, table};
 use crate::priorities::shown;
 use platform_proto::http::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +100,9 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
         .collect();
     rows.extend(list.arrays.iter().map(|array| array_row(array, now_us)));
     rows.sort_by_key(|row| std::cmp::Reverse(number(&row[0])));
+    for row in &mut rows {
+        row[1] = short_name(&row[1], paint);
+    }
     let mut columns = vec![
         ("run", 0),
         ("name", 2),
@@ -131,7 +134,7 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
     text.push_str(&never_started(list));
     if let Some(array) = list.arrays.first() {
         text.push_str(&format!(
-            "its runs: platform runs list --array {}\n",
+            "to list the runs of an array: platform runs list --array {}\n",
             array.id
         ));
     }
@@ -576,7 +579,7 @@ pub fn comparison(
             }),
         );
     }
-    table_of_values(&heading, rows, paint)
+    side_by_side(&heading, rows, paint)
 }
 
 #[cfg(test)]

@@ -43,6 +43,27 @@ fn a_value_wider_than_the_terminal_does_not_widen_other_rows() {
     );
 }
 
+#[test]
+fn a_comparison_that_does_not_fit_shows_every_item_in_its_own_table() {
+    let heading = ["", "run-1", "run-2"];
+    let rows = rows(&[["model", "distilbert-base", "roberta-base"]]);
+    let at = |columns| side_by_side(&heading, rows.clone(), terminal(columns));
+    assert_eq!(at(36).lines().count(), 2);
+    assert_eq!(
+        at(35),
+        "       run-1\nmodel  distilbert-base\n\n       run-2\nmodel  roberta-base\n"
+    );
+}
+
+#[test]
+fn a_long_name_is_shortened_only_on_a_terminal() {
+    let name = format!("{} [3]", "模".repeat(30));
+    let short = format!("{}… [3]", "模".repeat(12));
+    assert_eq!(short_name(&name, terminal(80)), short);
+    assert_eq!(short_name(&name, terminal(200)), name);
+    assert_eq!(short_name(&name, Paint::default()), name);
+}
+
 /// Words that begin with the letter of their column, so that the output shows where each belongs.
 fn generated_cell(rng: &mut Rng, column: char, max_words: usize) -> String {
     let letters = ['x', 'y', '7', '-', '=', '/', 'é', '模'];

@@ -67,7 +67,7 @@ pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
         paint,
     );
     text.push_str(&format!(
-        "in {}; per hour: what is held now; at its end: when nothing starts or ends until then\n",
+        "in {}; the forecast assumes that the current runs continue and no others start\n",
         plain(&first.currency)
     ));
     text

@@ -546,11 +546,11 @@ pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
         &[
             ("token", 0),
             ("user", 1),
-            ("tenant", 4),
+            ("tenant", 5),
             ("role", 3),
             ("state", 2),
             ("created", 7),
-            ("expires", 5),
+            ("expires", 4),
             ("owner", 8),
             ("last use", 6),
         ],
