@@ -23,7 +23,7 @@ SYSTEM=(
 LONG_SEEDS=a_thousand_seeds_keep_every_invariant
 LONG_TENSORFLOW=frameworks::a_network_of_tensorflow
 LONG_UPGRADE=upgrade::a_cluster_is_upgraded
-# The system tier runs one fifth of these crash points, a different fifth for each commit.
+# Not ignored: without CRASH_SEED=all it tries only one fifth of the crash points.
 CRASH_MATRIX=crashes::an_agent_that_dies_anywhere
 # The commits from which the long tier upgrades a cluster.
 RELEASES=(aa1ee43 a4bea99)

@@ -261,9 +261,10 @@ fn the_seed_snippet_runs_verbatim_on_the_platform_and_on_a_laptop() {
 }
 
 const SAVES_BEFORE_STOP: &str = r#"
-import time
+import os, signal, time
 import engineersofai_platform as platform
 with platform.training_run() as run:
+    signal.signal(signal.SIGTERM, lambda *_: (os.write(1, b"terminated\n"), os._exit(143)))
     step = 0
     while True:
         if run.should_checkpoint():
@@ -287,9 +288,8 @@ fn a_run_that_is_stopped_saves_first_and_ends_once_it_has() {
         log.contains("trains").then_some(())
     });
     platform.cli(&["stop", &run, "--yes"]).expect(0);
-    let ended = platform.wait_for_end(&run);
+    platform.wait_for_end(&run);
     let log = platform.cli(&["logs", &run]).stdout;
-    assert_eq!(log, "trains\nsaves\n");
-    // At the end of the grace period it would have got SIGKILL.
-    assert_eq!(ended["exit_code"], 143, "{ended:#}");
+    // SIGTERM follows the checkpoint. At the end of the grace period it would have got SIGKILL.
+    assert_eq!(log, "trains\nsaves\nterminated\n");
 }
