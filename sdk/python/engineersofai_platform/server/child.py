@@ -74,7 +74,8 @@ class Child:
 
     def reason(self) -> Optional[str]:
         """What `platform-server` said that it ends for."""
-        said = re.findall(r"^platform: error: (.*)$", self.tail(), re.MULTILINE)
+        # Not anchored to the start of a line: the model's own output may end without a newline.
+        said = re.findall(r"platform: error: (.*)$", self.tail(), re.MULTILINE)
         return said[-1] if said else None
 
     def end(self) -> Optional[str]:
