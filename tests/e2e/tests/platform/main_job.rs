@@ -164,7 +164,8 @@ fn retries_are_for_failures_and_every_attempt_is_kept() {
     platform
         .cli(&["policy", "set", "--retry-wait", "10ms"])
         .expect(0);
-    let counter = platform.folder().join("tries");
+    // Without root, a run cannot create files directly in a folder that contains the platform's home.
+    let counter = platform.code("state", &[("tries", "")]).join("tries");
     let script = format!(
         "echo x >> {0}; test $(wc -l < {0}) -ge 3",
         counter.display()
