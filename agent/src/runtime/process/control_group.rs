@@ -55,6 +55,8 @@ impl ControlGroups {
             let usable = |controller: &str, limit: &str| {
                 let folder = root.join(controller).join(NAME);
                 fs::create_dir_all(&folder).ok()?;
+                // It may exist already, left by an agent that ran as root.
+                rustix::fs::access(&folder, rustix::fs::Access::WRITE_OK).ok()?;
                 folder.join(limit).exists().then_some(folder)
             };
             match (
