@@ -9,6 +9,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ],
         ["proto"],
     )?;
-    tonic_prost_build::configure().compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        // Decoded without a copy.
+        .bytes("PutBlobChunk.content")
+        .bytes("BlobChunk.content")
+        .compile_fds(descriptors)?;
     Ok(())
 }

@@ -45,7 +45,6 @@ pub mod duties {
 
 use crate::blobs::Blobs;
 use crate::driver::{DriverConfig, DriverHandle, DriverThread};
-use crate::listener::{Caller, Door};
 use crate::member::Member;
 use crate::peers::{PeerMessages, Peers};
 use crate::run_tokens::RunTokens;
@@ -155,7 +154,7 @@ pub struct Coordinator {
     driver: DriverHandle,
     thread: Option<DriverThread>,
     loops: JoinSet<()>,
-    server: JoinHandle<std::io::Result<()>>,
+    server: JoinHandle<()>,
     shutdown: CancellationToken,
 }
 
@@ -285,13 +284,7 @@ pub async fn start(
         let (standing, stops) = (driver.clone(), shutdown.clone());
         background.spawn(async move { member::keep(member, standing, stops).await });
     }
-    let door = Door::open(listener, tls);
-    let stopping = shutdown.clone();
-    let server = tokio::spawn(async move {
-        axum::serve(door, router.into_make_service_with_connect_info::<Caller>())
-            .with_graceful_shutdown(async move { stopping.cancelled().await })
-            .await
-    });
+    let server = tokio::spawn(listener::serve(listener, tls, router, shutdown.clone()));
     tracing::info!(%address, "the coordinator serves");
     Ok(Coordinator {
         address,

@@ -3,8 +3,12 @@
 //! Whoever has not shown who they are is a [`Stranger`] and may be told to leave, in a handshake, in the midst of a request's
 //! head or after it.
 
-use axum::extract::connect_info::Connected;
-use axum::serve::{IncomingStream, Listener};
+use axum::extract::ConnectInfo;
+use axum::serve::Listener;
+use axum::{Extension, Router};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use hyper_util::service::TowerToHyperService;
 use platform_transport::{Stranger, Strangers, Subject};
 use std::io;
 use std::pin::Pin;
@@ -15,9 +19,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tower_layer::Layer as _;
 
 /// Connections that are through and wait to be served.
 const CONNECTIONS_WAITING: usize = 64;
+/// With the default of 16 KiB, which `axum::serve` cannot change, framing costs an upload more CPU time than hashing.
+const MAX_FRAME_BYTES: u32 = 2 << 20;
+/// Holds several chunks of an upload, so that its sender need not wait for each.
+const WINDOW_BYTES: u32 = 4 << 20;
 
 /// Who is at the other end of a connection.
 #[derive(Debug, Clone)]
@@ -29,7 +40,7 @@ pub struct Caller {
 }
 
 /// A connection, which ends when its caller has to leave.
-pub struct Connection {
+struct Connection {
     stream: Stream,
     standing: Arc<Stranger>,
     /// Absent once the caller is known.
@@ -63,21 +74,62 @@ enum Stream {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Accepts connections.
-pub struct Door {
-    connections: mpsc::Receiver<(Connection, Caller)>,
+/// Serves HTTP/1.1 and HTTP/2, by TLS if there is an acceptor. After `shutdown` it finishes the requests in flight.
+pub async fn serve(
+    socket: TcpListener,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let (accepted, mut connections) = mpsc::channel(CONNECTIONS_WAITING);
+    tokio::spawn(accept(socket, tls, accepted));
+    // Builds the routes once, and not for each request.
+    let router: Router = router.with_state(());
+    let tasks = TaskTracker::new();
+    while let Some((connection, caller)) = shutdown
+        .run_until_cancelled(connections.recv())
+        .await
+        .flatten()
+    {
+        tasks.spawn(serve_connection(
+            connection,
+            caller,
+            router.clone(),
+            shutdown.clone(),
+        ));
+    }
+    drop(connections);
+    tasks.close();
+    tasks.wait().await;
 }
 
-impl Door {
-    /// Takes connections from a socket: by TLS where there is an acceptor.
-    pub fn open(socket: TcpListener, tls: Option<TlsAcceptor>) -> Self {
-        let (through, connections) = mpsc::channel(CONNECTIONS_WAITING);
-        tokio::spawn(accept(socket, tls, through));
-        Self { connections }
+async fn serve_connection(
+    connection: Connection,
+    caller: Caller,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let service = TowerToHyperService::new(Extension(ConnectInfo(caller)).layer(router));
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http2()
+        .enable_connect_protocol()
+        .max_frame_size(MAX_FRAME_BYTES)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES);
+    let mut serving =
+        std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(connection), service));
+    if shutdown
+        .run_until_cancelled(serving.as_mut())
+        .await
+        .is_none()
+    {
+        serving.as_mut().graceful_shutdown();
+        let _ = serving.await;
     }
 }
 
-/// Ends with the door.
+/// Ends when the receiver is dropped.
 async fn accept(
     mut socket: TcpListener,
     tls: Option<TlsAcceptor>,
@@ -130,29 +182,6 @@ async fn accept(
                 Err(error) => tracing::debug!(%error, "no handshake"),
             }
         });
-    }
-}
-
-impl Listener for Door {
-    type Io = Connection;
-    type Addr = Caller;
-
-    async fn accept(&mut self) -> (Connection, Caller) {
-        match self.connections.recv().await {
-            Some(connection) => connection,
-            // The task that accepts has ended, with the runtime.
-            None => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<Caller> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-}
-
-impl Connected<IncomingStream<'_, Door>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
-        stream.remote_addr().clone()
     }
 }
 

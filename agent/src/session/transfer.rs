@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::Code;
 
-const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 1 << 20;
 /// A run that starts while coordinators choose a leader waits for them: that is no fault of its node.
 const AWAY_FOR: Duration = Duration::from_secs(30);
 const ASK_AGAIN: Duration = Duration::from_millis(200);
@@ -191,7 +191,7 @@ impl Transfer {
                 }
                 let chunk = wire::PutBlobChunk {
                     sha256: sha256.take().unwrap_or_default(),
-                    content,
+                    content: content.into(),
                 };
                 if chunks.send(chunk).await.is_err() {
                     return Ok(());

@@ -253,7 +253,7 @@ impl AgentService for Coordinator {
             .chunks(1000)
             .map(|chunk| {
                 Ok(wire::BlobChunk {
-                    content: chunk.to_vec(),
+                    content: chunk.to_vec().into(),
                 })
             })
             .collect();

@@ -14,7 +14,6 @@ use crate::leader::dispatch;
 use crate::secrets::hash_secret;
 use crate::sessions::MESSAGES_IN_FLIGHT;
 use crate::visits::Visit;
-use bytes::Bytes;
 use coordinator_core::model::{
     AGENT_KEYS_LEVEL, AgentIdentity, BACK_OFF_LEVEL, EndKind, Epoch, FAILED_LAUNCHES, Fault,
     GANG_NETWORKS_LEVEL, HARDWARE_LEVEL, HEALTH_LEVEL, LOCALITY_LEVEL, MemberKey, NodeDescription,
@@ -238,9 +237,7 @@ impl AgentService for Agents {
         let stream = self.app.blobs.get(&sha256).await.map_err(blob_status)?;
         Ok(Response::new(Box::pin(
             stream
-                .map_ok(|bytes| BlobChunk {
-                    content: bytes.into(),
-                })
+                .map_ok(|content| BlobChunk { content })
                 .map_err(blob_status),
         )))
     }
@@ -330,10 +327,10 @@ impl AgentService for Agents {
             .ok_or_else(|| Status::invalid_argument("nothing was sent"))?;
         let sha256 = first.sha256;
         let rest = incoming.map(|chunk| match chunk {
-            Ok(chunk) => Ok(Bytes::from(chunk.content)),
+            Ok(chunk) => Ok(chunk.content),
             Err(status) => Err(std::io::Error::other(status)),
         });
-        let content = futures::stream::iter([Ok(Bytes::from(first.content))]).chain(rest);
+        let content = futures::stream::iter([Ok(first.content)]).chain(rest);
         self.app
             .blobs
             .put(&sha256, content, LARGEST_BLOB_BYTES)

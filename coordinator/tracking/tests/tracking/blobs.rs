@@ -287,7 +287,9 @@ async fn fail(disk: &Path, fault: Fault) {
         }
     }
     BlobStore::open(&folder).await.unwrap();
-    let unfinished = files(&folder).into_iter().find(|name| name.contains('#'));
+    let unfinished = files(&folder)
+        .into_iter()
+        .find(|name| name.starts_with(".tmp"));
     assert_eq!(unfinished, None);
     std::fs::remove_dir_all(folder).unwrap();
 }

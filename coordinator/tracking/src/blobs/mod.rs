@@ -6,30 +6,26 @@
 //! other bytes, so there is nothing to lock. What this deliberately lacks: deletion (no one knows yet
 //! who still refers to a blob).
 
+mod staging;
+
 use crate::names::is_sha256;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
-use object_store::{
-    GetResult, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload,
-};
+use object_store::{GetResult, GetResultPayload, ObjectStore, ObjectStoreExt};
 use sha2::{Digest, Sha256};
+use staging::StagedFile;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::RwLock;
-
-/// Bytes gathered before they are written: large enough for few system calls, small enough for many
-/// uploads at a time.
-const PART_BYTES: usize = 1 << 20;
 
 /// Size of the pieces in which a blob is read and sent.
 const READ_BYTES: u64 = 256 << 10;
 
-/// Folder of uploads whose SHA-256 is not known yet.
+/// Folder of uploads in flight.
 const INCOMING: &str = "incoming";
 
 /// Why a blob was refused or could not be read or written.
@@ -87,6 +83,15 @@ impl From<object_store::Error> for BlobError {
     }
 }
 
+impl From<io::Error> for BlobError {
+    fn from(error: io::Error) -> Self {
+        match is_full(&error) {
+            true => Self::DiskFull,
+            false => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
 fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -119,8 +124,7 @@ pub struct BlobStore {
     /// Shared by those who put a blob in its place; held alone by who sets a damaged one aside, so that it is
     /// not the whole one that has just been stored anew.
     places: Arc<RwLock<()>>,
-    /// Numbers the uploads whose names are not known yet.
-    taken: Arc<AtomicU64>,
+    incoming: Arc<Path>,
 }
 
 impl BlobStore {
@@ -138,18 +142,11 @@ impl BlobStore {
             Ok(Self {
                 store: Arc::new(store),
                 places: Arc::default(),
-                taken: Arc::default(),
+                incoming: folder.join(INCOMING).into(),
             })
         })
         .await
         .map_err(|error| BlobError::Unavailable(error.to_string()))?
-        .map_err(|error: io::Error| {
-            if is_full(&error) {
-                BlobError::DiskFull
-            } else {
-                BlobError::Unavailable(error.to_string())
-            }
-        })
     }
 
     /// Stores the bytes of a stream under their SHA-256, in bounded memory. Bytes that do not have it,
@@ -165,33 +162,14 @@ impl BlobStore {
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
     {
-        let location = location(sha256)?;
         // Whoever sends it deletes their own copy.
         let existed = self.exists(sha256).await? && self.is_whole(sha256).await?;
-        let mut upload = if existed {
-            None
-        } else {
-            Some(self.store.put_multipart(&location).await?)
+        let (_, size_bytes) = match existed {
+            true => receive(bytes, Some(sha256), limit_bytes, None).await?,
+            false => self.write(bytes, Some(sha256), limit_bytes).await?,
         };
-        let received = receive(bytes, limit_bytes, upload.as_deref_mut()).await;
-        let received = received.and_then(|(found, size_bytes)| match found == sha256 {
-            true => Ok(size_bytes),
-            false => Err(BlobError::Mismatch {
-                expected: sha256.to_owned(),
-                found,
-            }),
-        });
-        if let Some(mut upload) = upload {
-            // Its temporary file goes with it when it is dropped; aborting is the orderly way.
-            if received.is_err() {
-                let _ = upload.abort().await;
-            } else {
-                let _place = self.places.read().await;
-                upload.complete().await?;
-            }
-        }
         Ok(Stored {
-            size_bytes: received?,
+            size_bytes,
             existed,
         })
     }
@@ -202,21 +180,33 @@ impl BlobStore {
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
     {
-        let number = self.taken.fetch_add(1, Ordering::Relaxed);
-        let place = ObjectPath::from(format!("{INCOMING}/{number}"));
-        let mut upload = self.store.put_multipart(&place).await?;
-        let received = receive(bytes, limit_bytes, Some(upload.as_mut())).await;
-        let (sha256, size_bytes) = match received {
-            Ok(received) => received,
-            Err(error) => {
-                let _ = upload.abort().await;
-                return Err(error);
-            }
-        };
-        upload.complete().await?;
+        self.write(bytes, None, limit_bytes).await
+    }
+
+    async fn write<S, E>(
+        &self,
+        bytes: S,
+        expected: Option<&str>,
+        limit_bytes: u64,
+    ) -> Result<(String, u64), BlobError>
+    where
+        S: Stream<Item = Result<Bytes, E>>,
+        E: std::fmt::Display,
+    {
+        let mut staged = StagedFile::create(&self.incoming).await?;
+        let (sha256, size_bytes) =
+            match receive(bytes, expected, limit_bytes, Some(&mut staged)).await {
+                Ok(received) => received,
+                Err(error) => {
+                    staged.discard().await;
+                    return Err(error);
+                }
+            };
+        staged.finish().await?;
         let _place = self.places.read().await;
         // The same bytes may be there already.
-        self.store.rename(&place, &location(&sha256)?).await?;
+        let from = ObjectPath::from(format!("{INCOMING}/{}", staged.name()));
+        self.store.rename(&from, &location(&sha256)?).await?;
         Ok((sha256, size_bytes))
     }
 
@@ -358,46 +348,35 @@ fn damaged(sha256: &str, location: &ObjectPath) -> BlobError {
 /// Reads a stream to its end, and answers with the SHA-256 and the size of its bytes.
 async fn receive<S, E>(
     bytes: S,
+    expected: Option<&str>,
     limit_bytes: u64,
-    mut upload: Option<&mut (dyn MultipartUpload + 'static)>,
+    mut staged: Option<&mut StagedFile>,
 ) -> Result<(String, u64), BlobError>
 where
     S: Stream<Item = Result<Bytes, E>>,
     E: std::fmt::Display,
 {
-    let mut bytes = std::pin::pin!(bytes);
+    let mut bytes = std::pin::pin!(bytes.map_err(|error| BlobError::Source(error.to_string())));
     let mut hasher = Sha256::new();
     let mut size_bytes = 0_u64;
-    let mut part: Vec<Bytes> = Vec::new();
-    let mut part_bytes = 0;
-    loop {
-        let next = bytes.next().await.transpose();
-        let next = next.map_err(|error| BlobError::Source(error.to_string()))?;
-        let end = next.is_none();
-        if let Some(piece) = next {
-            size_bytes += piece.len() as u64;
-            if size_bytes > limit_bytes {
-                return Err(BlobError::TooLarge { limit_bytes });
-            }
-            hasher.update(&piece);
-            if upload.is_some() {
-                part_bytes += piece.len();
-                part.push(piece);
-            }
+    while let Some(piece) = bytes.try_next().await? {
+        size_bytes += piece.len() as u64;
+        if size_bytes > limit_bytes {
+            return Err(BlobError::TooLarge { limit_bytes });
         }
-        if (end && part_bytes > 0) || part_bytes >= PART_BYTES {
-            part_bytes = 0;
-            if let Some(upload) = upload.as_deref_mut() {
-                upload
-                    .put_part(PutPayload::from_iter(part.drain(..)))
-                    .await?;
-            }
-        }
-        if end {
-            break;
+        hasher.update(&piece);
+        if let Some(staged) = &mut staged {
+            staged.append(piece).await?;
         }
     }
-    Ok((hex(&hasher.finalize()), size_bytes))
+    let found = hex(&hasher.finalize());
+    match expected.filter(|expected| *expected != found) {
+        Some(expected) => Err(BlobError::Mismatch {
+            expected: expected.to_owned(),
+            found,
+        }),
+        None => Ok((found, size_bytes)),
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -409,8 +388,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Removes what was not stored whole: the folder of uploads without a name, and temporary files, which have a `#` in
-/// theirs.
+/// Removes interrupted uploads. Earlier releases left theirs next to the blobs, with a `#` in the name.
 fn remove_unfinished(folder: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(folder.join(INCOMING)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

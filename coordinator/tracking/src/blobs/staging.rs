@@ -1,0 +1,114 @@
+//! The temporary file of an upload. Receiving, writing and syncing overlap: one after the other, they take twice as long.
+
+use bytes::Bytes;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use tempfile::NamedTempFile;
+use tokio::task::{JoinHandle, spawn_blocking};
+
+/// Large enough for few thread switches, small enough for many concurrent uploads.
+const WRITE_BYTES: usize = 1 << 20;
+/// Write-back starts after this much. The kernel would wait for half a minute, and leave it all to the last sync.
+const SYNC_BYTES: usize = 16 << 20;
+
+type Task = Option<JoinHandle<io::Result<()>>>;
+
+/// Dropping it deletes the file, unless that has been renamed.
+pub(super) struct StagedFile {
+    file: Arc<NamedTempFile>,
+    buffered: Vec<Bytes>,
+    buffered_bytes: usize,
+    unsynced_bytes: usize,
+    write: Task,
+    sync: Task,
+}
+
+impl StagedFile {
+    pub(super) async fn create(folder: &Path) -> io::Result<Self> {
+        let folder = folder.to_owned();
+        let create = move || {
+            std::fs::create_dir_all(&folder)?;
+            // With the usual permissions, so that a backup user can read the store.
+            tempfile::Builder::new()
+                .rand_bytes(16)
+                .make_in(folder, |path| File::create_new(path))
+        };
+        Ok(Self {
+            file: Arc::new(spawn_blocking(create).await??),
+            buffered: Vec::new(),
+            buffered_bytes: 0,
+            unsynced_bytes: 0,
+            write: None,
+            sync: None,
+        })
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.file
+            .path()
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned()
+    }
+
+    pub(super) async fn append(&mut self, piece: Bytes) -> io::Result<()> {
+        self.buffered_bytes += piece.len();
+        self.unsynced_bytes += piece.len();
+        self.buffered.push(piece);
+        if self.buffered_bytes >= WRITE_BYTES {
+            self.start_write().await?;
+        }
+        if self.unsynced_bytes >= SYNC_BYTES
+            && self.sync.as_ref().is_none_or(JoinHandle::is_finished)
+        {
+            self.start_sync().await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the content durable.
+    pub(super) async fn finish(&mut self) -> io::Result<()> {
+        self.start_write().await?;
+        join(&mut self.write).await?;
+        self.start_sync().await?;
+        join(&mut self.sync).await
+    }
+
+    /// Deletes the file before returning, which a drop does not while a write is in flight.
+    pub(super) async fn discard(mut self) {
+        let _ = join(&mut self.write).await;
+        let _ = join(&mut self.sync).await;
+        let _ = spawn_blocking(move || drop(self)).await;
+    }
+
+    async fn start_write(&mut self) -> io::Result<()> {
+        join(&mut self.write).await?;
+        let (file, pieces) = (Arc::clone(&self.file), std::mem::take(&mut self.buffered));
+        self.buffered_bytes = 0;
+        self.write = Some(spawn_blocking(move || {
+            pieces
+                .iter()
+                .try_for_each(|piece| file.as_file().write_all(piece))
+        }));
+        Ok(())
+    }
+
+    async fn start_sync(&mut self) -> io::Result<()> {
+        // Linux reports a write-back error to one sync only, so no result may be dropped.
+        join(&mut self.sync).await?;
+        let file = Arc::clone(&self.file);
+        self.unsynced_bytes = 0;
+        self.sync = Some(spawn_blocking(move || file.as_file().sync_data()));
+        Ok(())
+    }
+}
+
+async fn join(task: &mut Task) -> io::Result<()> {
+    match task.take() {
+        Some(task) => task.await?,
+        None => Ok(()),
+    }
+}
