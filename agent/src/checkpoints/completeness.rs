@@ -64,6 +64,8 @@ pub(super) struct Pace {
     pauses: Option<Vec<(u64, u64)>>,
     /// The entry of `pauses` that stands for the start-up.
     start_up: (u64, u64),
+    /// The step of the first save, whose files the script may delete with the second.
+    first_step: Option<i64>,
 }
 
 impl Pace {
@@ -73,6 +75,7 @@ impl Pace {
             polled_us: now_us,
             pauses: None,
             start_up: (0, 0),
+            first_step: None,
         }
     }
 
@@ -102,13 +105,15 @@ impl Pace {
         self.polled_us = now_us;
     }
 
-    /// Once the files of two steps are there, the real pause between saves has been observed.
+    /// Once the files of two steps were seen, the real pause between saves has been observed.
     pub(super) fn observe_steps(&mut self, written: &Listing) {
         let steps: BTreeSet<i64> = written.keys().filter_map(|path| step_in(path)).collect();
+        self.first_step = self.first_step.or(steps.first().copied());
+        let has_second = steps.iter().any(|step| Some(*step) != self.first_step);
         if let Some(pauses) = self
             .pauses
             .as_mut()
-            .filter(|pauses| steps.len() > 1 && pauses.len() > 1)
+            .filter(|pauses| has_second && pauses.len() > 1)
         {
             pauses.retain(|pause| *pause != self.start_up);
         }
@@ -273,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_long_start_up_stops_counting_with_the_second_save() {
-        let (mut pace, mut written, mut tolerances) = (Pace::new(0), Listing::new(), Vec::new());
+        let (mut pace, mut tolerances) = (Pace::new(0), Vec::new());
         for (at_us, path) in [
             (30_000_000, "checkpoint-5/a"),
             (30_200_000, "checkpoint-5/b"),
@@ -281,8 +286,8 @@ mod tests {
         ] {
             pace.observe(at_us, None);
             pace.observe(at_us, Some(at_us));
-            written.insert(path.to_owned(), Stamp::default());
-            pace.observe_steps(&written);
+            // As with the Trainer's `save_total_limit=1`.
+            pace.observe_steps(&Listing::from([(path.to_owned(), Stamp::default())]));
             tolerances.push(pace.tolerance_us());
         }
         assert_eq!(tolerances, [15_000_000, 15_000_000, 500_000]);
