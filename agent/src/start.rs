@@ -3,6 +3,7 @@
 use crate::attempt::records;
 use crate::cache::blobs::BlobCache;
 use crate::cache::sdk;
+use crate::checkpoints::SnapshotCache;
 use crate::config::{AgentConfig, AgentError, MetricsEndpoint, Standing};
 use crate::file_lock::FileLock;
 use crate::launcher::{self, Word};
@@ -97,6 +98,10 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
     let (relay, relay_queue) = mpsc::unbounded_channel();
     let relaying = relay::run(transfer.clone(), relay_queue, events.clone());
     let relaying = tokio::spawn(vital("relay", relaying));
+    let snapshots = SnapshotCache::new(folder);
+    snapshots.clear().map_err(storage(folder))?;
+    let sweeping = snapshots.sweep_periodically();
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(sweeping));
     let way = session::connect(&config)?;
     let door = open_door(&config, addresses.own, transfer.clone()).await;
     let serve_address = door.as_ref().map(Door::address);

@@ -16,7 +16,7 @@ pub use failure::{LaunchFailure, storage_failure};
 use crate::machine::beneath;
 use agent_core::{Assignment, Key};
 use cap_std::fs::Dir;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// One attempt of one member with its folder: what a runtime works on.
 #[derive(Debug)]
@@ -45,6 +45,11 @@ impl Attempt {
             "" => format!("run-{}", self.key().run),
             id => id.to_owned(),
         }
+    }
+
+    /// The agent's data folder.
+    pub(crate) fn agent_folder(&self) -> &Path {
+        self.folder.ancestors().nth(2).unwrap_or(&self.folder)
     }
 
     /// Where the package is unpacked and its files are laid out. The runtime creates it.

@@ -2,6 +2,7 @@
 //!
 //! The SDK's checkpoints need nothing here to be saved: they are journal records, which the relay sends after their files.
 
+mod cache;
 mod completeness;
 mod formats;
 mod restore;
@@ -9,6 +10,7 @@ mod saver;
 mod scan;
 mod snapshots;
 
+pub(crate) use cache::SnapshotCache;
 pub(crate) use restore::{is_resumed, restore};
 pub(crate) use saver::FolderSaver;
 pub(crate) use snapshots::{STATE as SNAPSHOT_STATE, record_exit, record_start};

@@ -1,6 +1,7 @@
 //! Puts a checkpoint's files back. The workload starts only after all of them are verified and in place, and an interrupted
 //! preparation begins again with an empty working directory, so it never sees a part of a checkpoint.
 
+use super::SnapshotCache;
 use crate::attempt::{Attempt, LaunchFailure, storage_failure, uploads};
 use crate::cache::blobs::{BlobSource as _, FetchError};
 use crate::machine::{beneath, tree};
@@ -30,8 +31,8 @@ pub(crate) fn is_resumed(attempt: &Attempt) -> bool {
         && (attempt.key().attempt > 1 || attempt.assignment.workload.launch.resume_from.is_some())
 }
 
-/// Restores the attempt's checkpoint, and returns the files that a script wrote. It waits while the coordinator is unavailable: starting over
-/// would lose the run's work.
+/// Restores the attempt's checkpoint, and returns the files that a script wrote.
+/// It waits while the coordinator is unavailable: starting over would lose the run's work.
 pub(crate) async fn restore(
     attempt: &Attempt,
     transfer: &Transfer,
@@ -64,7 +65,15 @@ pub(crate) async fn restore(
         ));
         let work = attempt.open_work().and_then(exists).map_err(storage)?;
         spool.create_dir_all(STAGING).map_err(storage)?;
-        let place = |index: usize| place(transfer, (&spool, &work), index, &plan.files[index]);
+        let place = |index: usize| {
+            place(
+                attempt,
+                transfer,
+                (&spool, &work),
+                index,
+                &plan.files[index],
+            )
+        };
         let wanted = files_to_place(attempt, &work, &plan.files);
         let placed: Vec<_> = wanted
             .iter()
@@ -165,6 +174,7 @@ async fn fetch_plan(
 }
 
 async fn place(
+    attempt: &Attempt,
     transfer: &Transfer,
     (spool, work): (&Dir, &Dir),
     index: usize,
@@ -173,8 +183,18 @@ async fn place(
     let path = Path::new(&file.path);
     let storage = |error| storage_failure(path, &error);
     let staged = format!("{STAGING}/{index}");
-    let mut target = spool.create(&staged).map_err(storage)?.into_std();
-    download(transfer, &file.sha256, &file.path, &mut target).await?;
+    let cache = SnapshotCache::new(attempt.agent_folder());
+    let take = |run: &String| cache.take(run, file, spool, &staged);
+    let source = attempt.assignment.workload.launch.resume_from.as_ref();
+    let cached = take(&attempt.tracked_run()).or_else(|| source.and_then(take));
+    let target = match cached {
+        Some(cached) => cached,
+        None => {
+            let mut target = spool.create(&staged).map_err(storage)?.into_std();
+            download(transfer, &file.sha256, &file.path, &mut target).await?;
+            target
+        }
+    };
     target
         .set_modified(UNIX_EPOCH + Duration::from_micros(file.modified_us))
         .map_err(storage)?;

@@ -1,9 +1,10 @@
 //! Uploads snapshots of the checkpoint folder: periodically while the workload runs, and the last one after its end.
 
+use super::SnapshotCache;
 use super::snapshots::{self, Snapshots};
 use crate::attempt::{Attempt, uploads};
-use crate::machine::clock;
 use crate::machine::tree::blocking;
+use crate::machine::{beneath, clock};
 use crate::session::transfer::{Transfer, TransferError};
 use platform_spec::checkpoints::Shard;
 use std::collections::BTreeSet;
@@ -64,8 +65,19 @@ impl FolderSaver {
         if let Some(watcher) = self.watcher.take() {
             let _ = watcher.await;
         }
-        for shard in self.shared.update(Snapshots::finish).await {
-            self.shared.upload(&shard).await?;
+        let shards = self.shared.update(Snapshots::finish).await;
+        for shard in &shards {
+            self.shared.upload(shard).await?;
+        }
+        let attempt = &self.shared.attempt;
+        if let (Some(last), Ok(Some(store))) =
+            (shards.last(), beneath::root(&snapshots::store(attempt)))
+        {
+            SnapshotCache::new(attempt.agent_folder()).add(
+                &attempt.tracked_run(),
+                &store,
+                &last.files,
+            );
         }
         Ok(())
     }

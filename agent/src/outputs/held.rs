@@ -52,12 +52,10 @@ pub(super) fn hold(attempt: &Attempt, files: Vec<Output>, report: OutputReport) 
         }
         about.is_dir() && !held.contains(path)
     });
-    let agent = attempt
-        .folder
-        .ancestors()
-        .nth(2)
-        .ok_or(io::ErrorKind::NotFound)?;
-    let folder = agent.join(FOLDER).join(attempt.key().to_string());
+    let folder = attempt
+        .agent_folder()
+        .join(FOLDER)
+        .join(attempt.key().to_string());
     // A cluster that was restored from a backup can use a run's number again.
     beneath::remove_folder(&folder)?;
     fs::create_dir_all(&folder)?;

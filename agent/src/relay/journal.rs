@@ -4,6 +4,7 @@
 //! are left alone, a torn last line is not a record yet, and links lead nowhere.
 
 use crate::attempt::{Attempt, logs, uploads};
+use crate::checkpoints::SnapshotCache;
 use crate::journal::reader::{Cursor, READ_BYTES, is_writer, segments};
 use crate::journal::{
     Sifted, Skipped, checkpoint_files, files_of, last_checkpoint_us, lost, sequence_of,
@@ -227,11 +228,12 @@ impl Call<'_> {
         let mut snapshots = checkpoint_files(&sifted.lines);
         snapshots.retain(|file| uploaded.contains(&file.sha256));
         stored.extend_from_slice(&snapshots);
-        if uploads::add(self.attempt, &stored).is_ok() {
+        if uploads::add(self.attempt, &stored).is_ok()
+            && let Ok(folder) = self.run_folder.open_dir("files")
+        {
+            SnapshotCache::new(self.attempt.agent_folder()).add(self.run, &folder, &snapshots);
             for file in snapshots {
-                let _ = self
-                    .run_folder
-                    .remove_file(format!("files/{}", file.sha256));
+                let _ = folder.remove_file(file.sha256);
             }
         }
         Ok(())

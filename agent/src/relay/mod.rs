@@ -384,6 +384,9 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         };
         let ended_since = entry.ended && !passed.ended;
         if all_stored {
+            // Deleting gigabytes takes seconds, for which the next attempt should not wait.
+            entry.busy = true;
+            self.passes.spawn(remove_work(Arc::clone(&entry.attempt)));
             self.drained(key);
         } else if ended_since {
             self.schedule(key, Duration::ZERO);
@@ -501,6 +504,19 @@ fn no_work(attempt: &Attempt) -> bool {
         .all(is_gone)
 }
 
+/// The last pass of an attempt, once everything is stored.
+async fn remove_work(attempt: Arc<Attempt>) -> Passed {
+    let folders = [attempt.work(), attempt.temporary()];
+    let remove = move || folders.map(|folder| crate::machine::beneath::remove_folder(&folder));
+    let _ = tokio::task::spawn_blocking(remove).await;
+    Passed {
+        key: attempt.key(),
+        ended: false,
+        progress: Progress::default(),
+        outcome: Ok(0),
+    }
+}
+
 async fn pass(
     attempt: Arc<Attempt>,
     mut progress: Progress,
@@ -524,10 +540,6 @@ async fn pass(
             }
             outputs.store(&attempt, &transfer).await?;
             store_log(&attempt, &transfer).await?;
-            let folders = [attempt.work(), attempt.temporary()];
-            let remove =
-                move || folders.map(|folder| crate::machine::beneath::remove_folder(&folder));
-            let _ = tokio::task::spawn_blocking(remove).await;
         }
         Ok(sent)
     }
