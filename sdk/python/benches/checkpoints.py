@@ -3,6 +3,7 @@
     PLATFORM_BINARY=target/release/platform python3 checkpoints.py
 
 The time includes the end of one attempt and the start of the next. Each round has a new platform, for its peak memory.
+With --download, the next attempt finds no cached snapshot, as on another node.
 """
 
 from __future__ import annotations
@@ -65,6 +66,9 @@ def save_and_restore(source: Path, folder: Path) -> dict[str, float]:
                 if server.poll() is not None:
                     sys.exit("platform up has exited")
                 time.sleep(0.1)
+            subprocess.run([BINARY, "run", "--gpus", "0", "--", "true"], cwd=project, check=True, capture_output=True)
+            if "--download" in sys.argv:
+                next(home.rglob("attempts")).with_name("snapshots").touch()
             subprocess.run([BINARY, "policy", "set", "--retry-wait", "1ms"], check=True, capture_output=True)
             run = [BINARY, "run", "--quiet", "--gpus", "0", "--retries", "1", "train.py", str(source)]
             lines = subprocess.check_output(run, cwd=project, text=True).splitlines()

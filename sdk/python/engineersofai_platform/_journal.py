@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from typing import Callable, Optional
 
 SEGMENT_BYTES = 16 * 1024 * 1024
-BLOCK_BYTES = 4 * 1024 * 1024
+BLOCK_BYTES = 256 * 1024
 
 
 def new_writer() -> str:
@@ -147,46 +147,56 @@ def lock_segment(descriptor: int) -> None:
         pass
 
 
-def _start_hashing(update: Callable[[bytes], None], block: bytes) -> Callable[[], None]:
-    """Returns a function that waits for the end. Hashing takes as long as copying, and training waits for both."""
+def _hash_file(path: str, is_growing: Callable[[], bool] = lambda: False) -> tuple[str, int]:
+    """Returns SHA-256 and size. At the end of the file it goes on while `is_growing`."""
+    import hashlib
+
+    digest, size, may_grow = hashlib.sha256(), 0, True
+    with open(path, "rb", buffering=0) as reader:
+        while may_grow:
+            may_grow = is_growing()
+            while block := reader.read(BLOCK_BYTES):
+                digest.update(block)
+                size += len(block)
+    return digest.hexdigest(), size
+
+
+def _copy_and_hash(source: str, target: str) -> tuple[str, int]:
+    """A thread hashes a large copy while it grows: hashing takes as long as copying, and training waits for both."""
+    import contextlib
+    import shutil
     import threading
 
-    if len(block) == BLOCK_BYTES:
-        thread = threading.Thread(target=update, args=(block,))
-        try:
-            thread.start()
-            return thread.join
-        except RuntimeError:
-            # Python is exiting, or the process has reached its thread limit.
+    copied = threading.Event()
+    hashed: list[tuple[str, int]] = []
+
+    def follow() -> None:
+        # Creating it first would make the copy truncate it, after which ext4 flushes it on close.
+        while not (copied.wait(0.001) or os.path.exists(target)):
             pass
-    update(block)
-    return lambda: None
+        with contextlib.suppress(OSError):
+            hashed.append(_hash_file(target, lambda: not copied.wait(0.005)))
+
+    thread = threading.Thread(target=follow)
+    try:
+        if os.path.getsize(source) > 16 * BLOCK_BYTES:
+            # Fails if Python is exiting, or the process has reached its thread limit.
+            with contextlib.suppress(RuntimeError):
+                thread.start()
+        shutil.copyfile(source, target)
+    finally:
+        copied.set()
+    if thread.ident is not None:
+        thread.join()
+    return hashed[0] if hashed else _hash_file(target)
 
 
 def store_file(files_folder: str, source: str, move: bool = False) -> tuple[str, int]:
     """Puts the bytes of `source` under their SHA-256 and returns hash and size. May raise OSError."""
-    import hashlib
-
     os.makedirs(files_folder, mode=0o700, exist_ok=True)
-    digest = hashlib.sha256()
-    size = 0
     temporary = os.path.join(files_folder, ".incoming-" + os.urandom(8).hex())
     try:
-        with open(source, "rb") as reader:
-            writer = None if move else open(temporary, "wb")
-            try:
-                block = reader.read(BLOCK_BYTES)
-                while block:
-                    wait = _start_hashing(digest.update, block)
-                    size += len(block)
-                    if writer is not None:
-                        writer.write(block)
-                    block = reader.read(BLOCK_BYTES)
-                    wait()
-            finally:
-                if writer is not None:
-                    writer.close()
-        address = digest.hexdigest()
+        address, size = _hash_file(source) if move else _copy_and_hash(source, temporary)
         os.replace(source if move else temporary, os.path.join(files_folder, address))
     except OSError:
         try:

@@ -51,7 +51,7 @@ def test_a_stop_waits_for_the_second_call_of_a_checkpoint():
     assert calls == [(0, False), (0, False), (1, True), (1, False)]
 
 
-@pytest.mark.parametrize("size", [0, _journal.BLOCK_BYTES, 3 * _journal.BLOCK_BYTES + 1])
+@pytest.mark.parametrize("size", [0, _journal.BLOCK_BYTES, 300 * _journal.BLOCK_BYTES + 1])
 def test_a_file_of_several_blocks_is_stored_under_its_hash(tmp_path, size):
     content = random.Random(size).randbytes(size)
     (tmp_path / "weights").write_bytes(content)
