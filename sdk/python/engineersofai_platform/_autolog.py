@@ -10,11 +10,10 @@ import functools
 import importlib.abc
 import sys
 import threading
+import traceback
 
-from . import _process
+from . import _autolog_runs, _process
 from ._errors import say
-from ._runs import current_run
-from ._starting import training_run
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -29,9 +28,8 @@ _lock = threading.Lock()
 # Owner, name and former value of all that was changed, and the import hook; None: it is off.
 _changed: Optional[list[tuple[Any, str, Any]]] = None
 _watcher: Optional[_Watcher] = None
-# The training that is logged. Others that begin meanwhile, in whatever thread, are parts of it: the trees of a forest,
-# the candidates of a search.
-_fit: Optional[Fit] = None
+# The logged training of each thread. Trainings inside it, such as the candidates of a search, are part of it.
+_fits: dict[int, Fit] = {}
 _ABSENT = object()
 
 
@@ -39,7 +37,7 @@ def autolog(*, disable: bool = False) -> None:
     """Logs parameters, metrics and the class of every model that is trained from now on, without further calls.
 
     Knows scikit-learn, XGBoost, LightGBM, PyTorch Lightning and the Trainer of Transformers. Logs to the open run, or
-    opens one for each training. `disable=True` ends it.
+    opens one for each training. Further models in the same run get nested runs. `disable=True` ends it.
 
     Inside `platform run` it also reports the checkpoints of Lightning and the Trainer, and has them save before a stop.
     Call it on every rank.
@@ -135,11 +133,10 @@ class Fit:
         if params is None:
             return
         self.is_one_model = bool(params.pop("is_one_model", True))
-        self.run = current_run()
-        if self.run is None:
-            self.run = training_run(str(params["model_class"]))
-            self._is_its_own = True
-        self.run.log_params(params)
+        resumable = params.pop("resumable_model", None)
+        is_fold = _is_called_by("sklearn.model_selection.")
+        self.run, self._is_its_own = _autolog_runs.run_for(str(params["model_class"]), resumable, is_fold)
+        _autolog_runs.log_params(self.run, params)
 
     def end(self, error: Optional[BaseException]) -> None:
         """Ends a run that was opened for it."""
@@ -148,6 +145,11 @@ class Fit:
                 self.run.close()
             else:
                 self.run.close("failed", _process.traceback_of(error))
+
+
+def _is_called_by(*modules: str) -> bool:
+    frames = traceback.walk_stack(sys._getframe())
+    return any(str(frame.f_globals.get("__name__")).startswith(modules) for frame, _ in frames)
 
 
 def watched(
@@ -165,14 +167,15 @@ def watched(
 
     @functools.wraps(original)
     def call(*arguments: Any, **options: Any) -> Any:
-        global _fit
-        own = None
+        own, thread = None, threading.get_ident()
         with _lock:
-            if _changed is not None and _fit is None:
-                _fit = own = Fit()
+            # A forest trains its trees in worker threads. The script's own threads train separate models.
+            is_part = thread in _fits or bool(_fits) and _is_called_by("sklearn.", "imblearn.")
+            if _changed is not None and not is_part:
+                _fits[thread] = own = Fit()
         if own is not None:
             guarded(lambda: own.open(about(arguments, options)))
-        fit = own or _fit
+        fit = _fits.get(thread)
         if prepare is not None and fit is not None and fit.run is not None and (fit is own or fit.is_one_model):
             options = guarded(prepare, fit.run, arguments, dict(options)) or options
         if own is None:
@@ -187,7 +190,7 @@ def watched(
             error = raised
             raise
         finally:
-            _fit = None
+            del _fits[thread]
             guarded(own.end, error)
 
     return call

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import random
 import sys
 from types import FunctionType
 
 from . import _autolog_checkpoints
 from ._autolog import change, guarded, watched
+from ._autolog_runs import log_metric, log_params
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -86,6 +88,7 @@ def _about_estimator(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
         **_simple(estimator.get_params()),
         "model_class": _class_of(estimator),
         "is_one_model": not _inner(last),
+        "resumable_model": estimator if getattr(last, "warm_start", False) else None,
     }
 
 
@@ -100,18 +103,25 @@ def _finish_estimator(run: Run, arguments: Any, options: Any) -> None:
     }
     for name, values in series.items():
         for step, value in enumerate(values if values is not None else ()):
-            run.log_metrics({name: value}, step=step)
-    single = {name: _number(getattr(last, name + "_", None)) for name in ("best_score", "inertia", "oob_score")}
-    run.log_metrics({name: value for name, value in single.items() if value is not None})
+            log_metric(run, name, value, step)
+    for name in ("best_score", "inertia", "oob_score"):
+        if (value := _number(getattr(last, name + "_", None))) is not None:
+            log_metric(run, name, value)
     best = _simple(getattr(last, "best_params_", None) or {})
     if best:
-        run.log_params({f"best_{name}": value for name, value in best.items()})
+        log_params(run, {f"best_{name}": value for name, value in best.items()})
     given = dict(zip(("X", "y"), arguments[1:]), **options)
     if given.get("y") is not None and hasattr(estimator, "score"):
-        rows = given["X"].shape[0] if hasattr(given["X"], "shape") else len(given["X"])
-        # Some of all: the first ones may be of one class.
-        every = -(-rows // SCORED_ROWS)
-        run.log_metrics({"training_score": estimator.score(given["X"][::every], given["y"][::every])})
+        log_metric(run, "training_score", estimator.score(_scored_rows(given["X"]), _scored_rows(given["y"])))
+
+
+def _scored_rows(data: Any) -> Any:
+    """A seeded random sample. The first rows, or every n-th, may all be of one class."""
+    count = data.shape[0] if hasattr(data, "shape") else len(data)
+    if count <= SCORED_ROWS:
+        return data
+    places = sorted(random.Random(0).sample(range(count), SCORED_ROWS))
+    return sys.modules["sklearn.utils"]._safe_indexing(data.tocsr() if hasattr(data, "tocsr") else data, places)
 
 
 # XGBoost and LightGBM: their own `train`, which their estimators call, too.
@@ -252,6 +262,7 @@ def _patch_lightning(module: Any) -> None:
         return {
             **_simple({**dict(getattr(model, "hparams", None) or {}), **known}),
             "model_class": type(model).__name__,
+            "resumable_model": model,
         }
 
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
@@ -295,7 +306,8 @@ def _patch_transformers(module: Any) -> None:
             for name, default in defaults.items()
             if name in _USUAL_ARGUMENTS or getattr(given, name, default) != default
         }
-        return {**_simple(told), "model_class": type(arguments[0].model).__name__}
+        model = arguments[0].model
+        return {**_simple(told), "model_class": type(model).__name__, "resumable_model": model}
 
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
         # One of an earlier training that has failed may still be there.

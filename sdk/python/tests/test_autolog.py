@@ -189,3 +189,60 @@ def test_the_trainer_of_transformers_logs_what_it_tells(script, store, online):
     assert [step for step, _ in store.series()["loss"]] == [1, 2]
     params = store.records(kind="params")[0]["params"]
     assert params["model_class"] == "BertForSequenceClassification" and params["max_steps"] == 2
+
+
+def test_models_are_logged_apart_and_keep_the_scripts_values(script, store, online):
+    _, err = script(
+        """
+        platform.autolog()
+        from sklearn.dummy import DummyClassifier
+        from sklearn.model_selection import cross_val_score
+        from sklearn.tree import DecisionTreeClassifier
+        # Every second row is of the class that the dummy predicts.
+        rows, labels = [[0], [1]] * 1000, [0, 1] * 1000
+        with platform.training_run("mine", params={"random_state": 7}) as run:
+            run.log_metric("training_score", 9, step=0)
+            cross_val_score(DecisionTreeClassifier(max_depth=1), rows, labels, cv=2)
+            DummyClassifier(random_state=1).fit(rows, labels)
+            DecisionTreeClassifier(max_depth=2).fit(rows, labels)
+        """,
+        **online,
+    )
+    (mine,) = (run for run in store.runs() if store.records(run, "open")[0]["name"] == "mine")
+    params = {name: value for record in store.records(mine, "params") for name, value in record["params"].items()}
+    assert params == {
+        "random_state": 7,
+        "autolog_random_state": 1,
+        "strategy": "prior",
+        "model_class": "DummyClassifier",
+    }
+    assert store.series(mine) == {
+        "training_score": [(0, 9)],
+        "autolog_training_score": [(0, pytest.approx(0.5, abs=0.04))],
+    }
+    nested = [run for run in store.runs() if store.records(run, "open")[0]["parent"] == mine]
+    assert sorted(store.records(run, "params")[0]["params"]["max_depth"] for run in nested) == [1, 1, 2]
+    assert "later models get nested runs" in err
+
+
+def test_concurrent_trainings_log_to_their_own_runs(script, store, online):
+    (script.folder / "lightgbm.py").write_text(LIBRARY)
+    script(
+        """
+        import concurrent.futures, threading, lightgbm
+        platform.autolog()
+        both = threading.Barrier(2)
+
+        def train(depth):
+            with platform.training_run(str(depth)):
+                both.wait()
+                lightgbm.train({"depth": depth}, None, 1, callbacks=[lambda _: both.wait()])
+
+        list(concurrent.futures.ThreadPoolExecutor(2).map(train, [1, 2]))
+        """,
+        **online,
+    )
+    assert len(store.runs()) == 2
+    for run in store.runs():
+        assert str(store.records(run, "params")[0]["params"]["depth"]) == store.records(run, "open")[0]["name"]
+        assert store.series(run) == {"valid_l2": [(0, 0.5)]}
