@@ -1,6 +1,6 @@
 //! The command line: what `platform` is told to do. The flags of each command stand with the command.
 
-use crate::commands::access::{Login, Tokens};
+use crate::commands::access::{Login, tokens::Tokens};
 use crate::commands::adoption::Adoption;
 use crate::commands::approvals::Approvals;
 use crate::commands::artifacts::Artifacts;
@@ -211,7 +211,7 @@ pub enum Command {
     Invite(Invite),
     /// Remove the stored server address and token
     Logout,
-    /// Create, list and revoke API tokens
+    /// Create, list, renew and revoke API tokens
     #[command(subcommand)]
     Tokens(Tokens),
     /// Configure single sign-on (OpenID Connect)

@@ -93,7 +93,7 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Login(args) => ask(access::login(global, printer, args)),
         Command::Invite(args) => ask(invitation::create(&client()?, printer, args)),
         Command::Logout => ask(access::logout(printer)),
-        Command::Tokens(verb) => ask(access::tokens(&client()?, printer, verb)),
+        Command::Tokens(verb) => ask(access::tokens::run(&client()?, printer, verb)),
         Command::SignOn(verb) => ask(sign_on::run(&client()?, printer, verb)),
 
         Command::Completion(args) => completion::run(printer, &args),
@@ -111,6 +111,9 @@ fn serve(doing: impl Future<Output = Outcome>) -> Outcome {
     open_more_files();
     finish(tokio::runtime::Builder::new_multi_thread(), pin!(doing))
 }
+
+/// A stack overflow aborts the process. Tests run the request handlers on 2 MiB, so this leaves a wide margin.
+const STACK_BYTES: usize = 8 << 20;
 
 /// How long blocking threads may go on once the command has ended.
 const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(5);
@@ -132,6 +135,7 @@ fn finish(
     doing: Pin<&mut dyn Future<Output = Outcome>>,
 ) -> Outcome {
     let runtime = runtime
+        .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()
         .map_err(|error| Failure::error(format!("cannot start: {error}")))?;

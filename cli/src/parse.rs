@@ -463,7 +463,11 @@ pub fn run_id(text: &str) -> Result<String, Failure> {
     let plain = trimmed
         .bytes()
         .all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
-    if plain && (trimmed.starts_with("run-") || trimmed.starts_with("local-")) {
+    if plain
+        && ["run-", "local-", "dev-"]
+            .iter()
+            .any(|prefix| trimmed.starts_with(prefix))
+    {
         return Ok(trimmed.to_owned());
     }
     Err(Failure::usage(format!("`{text}` is not a run"))

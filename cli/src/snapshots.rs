@@ -273,6 +273,9 @@ fn tables_of_the_platform() {
     };
     insta::assert_snapshot!("whoami", views::whoami(&whoami, "http://127.0.0.1:7477"));
     let token = |id: &str, expires_us, revoked| TokenView {
+        delegated: false,
+        suspended: false,
+        dependents: Vec::new(),
         id: id.to_owned(),
         user: "ada".to_owned(),
         tenant: "nlp".to_owned(),

@@ -101,6 +101,7 @@ pub async fn ensure_local_token(
         expires_us: None,
         revoked: false,
         created_by: None,
+        grantor: None,
     };
     let applied = driver
         .propose(

@@ -1,6 +1,7 @@
-//! Who asks: `whoami`, `login`, `logout`, `tokens`.
+//! Who asks: `whoami`, `login`, `logout`.
 
 mod provider;
+pub mod tokens;
 
 use super::Outcome;
 use super::invitation::Link;
@@ -9,13 +10,13 @@ use crate::client::{Client, escape};
 use crate::config::{self, ClientFile, Endpoint};
 use crate::failure::{Failure, exit, on_path};
 use crate::global::Global;
-use crate::output::{Printer, amounts, views};
-use crate::{parse, terminal};
-use clap::{Args, Subcommand};
+use crate::output::{Printer, views};
+use crate::terminal;
+use clap::Args;
 use http::Method;
 use platform_proto::http::{
-    AuthorityView, InvitationAnswer, SIGN_ON_CLI_PREFIX, SignOnOffer, TokenCreated, TokenList,
-    TokenRequest, TokenView, Whoami,
+    AuthorityView, InvitationAnswer, SIGN_ON_CLI_PREFIX, SignOnOffer, TokenCreated, TokenView,
+    Whoami,
 };
 use platform_transport::{call, connector, joining_config};
 use serde_json::json;
@@ -58,39 +59,6 @@ pub struct Login {
     /// Sign on by a code that you confirm in a browser anywhere [default where there is no screen]
     #[arg(long, conflicts_with = "link")]
     pub device: bool,
-}
-
-/// `platform tokens`.
-#[derive(Debug, Subcommand)]
-pub enum Tokens {
-    /// List tokens, without their secrets
-    List,
-    /// Create a token and print its secret once
-    #[command(after_help = "\
-Examples:
-  platform tokens create --user ada --tenant nlp
-  platform tokens create --user ci --tenant nlp --role member --ttl 365d \\
-      --quiet > token.txt")]
-    Create {
-        /// User it speaks for
-        #[arg(long, value_name = "USER")]
-        user: String,
-        /// Tenant whose quota it uses
-        #[arg(long, value_name = "TENANT", default_value = "default")]
-        tenant: String,
-        /// What it may do
-        #[arg(long, value_name = "ROLE", default_value = "member", value_parser = ["viewer", "member", "tenant-admin", "platform-admin", "agent", "gateway"])]
-        role: String,
-        /// How long it holds [default: 90d]
-        #[arg(long = "ttl", value_name = "TIME", value_parser = parse::duration_ms)]
-        ttl_ms: Option<u64>,
-    },
-    /// Revoke a token immediately
-    Revoke {
-        /// Id, as `platform tokens list` shows it
-        #[arg(value_name = "ID")]
-        id: String,
-    },
 }
 
 /// `platform whoami`.
@@ -263,54 +231,4 @@ async fn revoke_own(file: ClientFile) -> Result<TokenView, Failure> {
     client
         .delete(&format!("/v1/tokens/{}", escape(&whoami.token)))
         .await
-}
-
-/// `platform tokens`.
-pub async fn tokens(client: &Client, printer: &Printer, verb: Tokens) -> Outcome {
-    match verb {
-        Tokens::List => list_tokens(client, printer).await,
-        Tokens::Create {
-            user,
-            tenant,
-            role,
-            ttl_ms,
-        } => {
-            let request = TokenRequest {
-                user,
-                tenant,
-                role,
-                ttl_ms,
-            };
-            create_token(client, printer, request).await
-        }
-        Tokens::Revoke { id } => revoke_token(client, printer, &id).await,
-    }
-}
-
-async fn list_tokens(client: &Client, printer: &Printer) -> Outcome {
-    let list: TokenList = client.get("/v1/tokens").await?;
-    printer.result(&list, |paint| {
-        views::tokens(&list, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
-}
-
-/// Prints the secret alone on standard output, so that a script can capture it.
-async fn create_token(client: &Client, printer: &Printer, request: TokenRequest) -> Outcome {
-    let created: TokenCreated = client.change(Method::POST, "/v1/tokens", &request).await?;
-    let token = &created.token;
-    printer.note(&format!(
-        "{} for {} as {}; shown this once, keep it:",
-        token.id, token.user, token.role
-    ));
-    printer.result(&created, |_| created.secret.clone())?;
-    Ok(exit::DONE)
-}
-
-async fn revoke_token(client: &Client, printer: &Printer, id: &str) -> Outcome {
-    let token: TokenView = client.delete(&format!("/v1/tokens/{}", escape(id))).await?;
-    printer.result(&token, |_| {
-        format!("{} of {} is revoked", token.id, token.user)
-    })?;
-    Ok(exit::DONE)
 }

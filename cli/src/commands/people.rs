@@ -4,11 +4,13 @@ mod file;
 
 use super::Outcome;
 use crate::client::{Client, escape, with_query};
-use crate::failure::exit;
-use crate::output::{Printer, views};
+use crate::failure::{Failure, exit};
+use crate::output::{Printer, amounts, views};
 use clap::{Args, Subcommand};
 use http::Method;
-use platform_proto::http::{PeopleImport, PeopleImported, PersonList, PersonRecord, PersonView};
+use platform_proto::http::{
+    AccessRevoked, PeopleImport, PeopleImported, PersonList, PersonRecord, PersonView,
+};
 use std::path::PathBuf;
 
 const IMPORT_HELP: &str = "\
@@ -41,7 +43,7 @@ pub enum People {
         #[arg(value_name = "USER")]
         user: Option<String>,
     },
-    /// Stop counting a person as an engineer; their access is unchanged
+    /// Remove a person from the directory, and optionally revoke their access
     Remove(Remove),
     /// Show and assign onboarding buddies
     Buddy(super::buddy::Buddy),
@@ -64,10 +66,24 @@ pub struct Import {
 
 /// `platform people remove`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  # somebody leaves: see what would end, then end it
+  platform people remove lea --revoke-access --dry-run
+  platform people remove lea --revoke-access
+
+  # only stop counting them as an engineer
+  platform people remove lea")]
 pub struct Remove {
     /// User name
     #[arg(value_name = "USER")]
     user: String,
+    /// Revoke their tokens, sessions and invitations, and pause their schedules
+    #[arg(long)]
+    revoke_access: bool,
+    /// Their tenant, if several have a user of this name
+    #[arg(long, value_name = "TENANT", requires = "revoke_access")]
+    tenant: Option<String>,
     /// Erase the imported entry, which takes the person out of past reports too
     #[arg(long)]
     forget: bool,
@@ -82,6 +98,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: People) -> Outcome {
         People::Import(args) => import(client, printer, args).await,
         People::List { all } => list(client, printer, all).await,
         People::Show { user } => show(client, printer, user).await,
+        People::Remove(args) if args.revoke_access => revoke_access(client, printer, args).await,
         People::Remove(args) => remove(client, printer, args).await,
         People::Buddy(args) => super::buddy::run(client, printer, args).await,
     }
@@ -121,7 +138,50 @@ async fn show(client: &Client, printer: &Printer, user: Option<String>) -> Outco
     Ok(exit::DONE)
 }
 
+async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outcome {
+    let query = [
+        ("tenant", args.tenant.clone()),
+        ("dry_run", Some(args.dry_run.to_string())),
+    ];
+    let path = with_query(&format!("/v1/people/{}/access", escape(&args.user)), &query);
+    let revoked: AccessRevoked = client.delete(&path).await?;
+    printer.result(&revoked, |paint| {
+        views::access_revoked(&revoked, amounts::now_us(), paint)
+    })?;
+    match remove_entry(client, &args).await {
+        Ok((_, done)) => printer.note(&done),
+        Err(failure) if failure.exit == exit::NOT_FOUND => {}
+        Err(failure) if failure.body.code == "forbidden" && !args.forget => {
+            printer.note(
+                "the directory of engineers is unchanged: only platform administrators edit it",
+            );
+        }
+        Err(failure) => return Err(failure),
+    }
+    Ok(exit::DONE)
+}
+
 async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
+    let hint = format!(
+        "their access is unchanged; end it with: platform people remove {} --revoke-access",
+        args.user
+    );
+    let (person, done) = match remove_entry(client, &args).await {
+        Err(failure)
+            if !args.forget
+                && (failure.exit == exit::NOT_FOUND || failure.body.code == "forbidden") =>
+        {
+            return Err(failure.hint(hint));
+        }
+        result => result?,
+    };
+    printer.result(&person, |_| format!("{done}\n"))?;
+    printer.note(&hint);
+    Ok(exit::DONE)
+}
+
+/// Removes the person from the directory. Returns their entry, and a sentence about the result.
+async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, String), Failure> {
     let query = [
         ("forget", Some(args.forget.to_string())),
         ("dry_run", Some(args.dry_run.to_string())),
@@ -134,6 +194,5 @@ async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
         (false, true) => "would stop counting as an engineer; nothing was changed",
         (false, false) => "no longer counts as an engineer; past weeks stay as they were",
     };
-    printer.result(&person, |_| format!("{} {done}\n", person.user))?;
-    Ok(exit::DONE)
+    Ok((person, format!("{} {done}", args.user)))
 }

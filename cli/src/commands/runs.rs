@@ -6,6 +6,7 @@ mod justify;
 pub mod logs;
 mod plot;
 mod search;
+mod share;
 mod stacks;
 mod wait;
 
@@ -79,6 +80,10 @@ pub enum Runs {
     },
     /// Plot the metrics of runs in the terminal
     Plot(Plot),
+    /// Let your tenant read runs that you tracked outside the platform
+    Share(share::Selection),
+    /// Make runs that you tracked outside the platform private
+    Unshare(share::Selection),
     /// Wait for runs to end; exit with the first non-zero exit code
     Wait {
         /// Runs and arrays
@@ -167,6 +172,8 @@ pub async fn run(client: &Client, printer: &Printer, verb: Runs) -> Outcome {
             }
             runs => compare(client, printer, runs).await,
         },
+        Runs::Share(args) => share::run(client, printer, args, false).await,
+        Runs::Unshare(args) => share::run(client, printer, args, true).await,
         Runs::Plot(args) => plot::run(client, printer, args).await,
         Runs::Wait { runs, timeout_ms } => wait::wait(client, printer, &runs, timeout_ms).await,
     }

@@ -197,7 +197,7 @@ pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
                     .filter(|status| *status != "unknown")
                     .cloned()
                     .unwrap_or_default(),
-                plain(&run.user),
+                plain(&run.user) + if run.private { " (private)" } else { "" },
                 tags(&run.tags),
                 ago(run.started_us, now_us),
             ]

@@ -184,6 +184,7 @@ pub fn tracked() -> TrackedRun {
         count: 10,
     };
     TrackedRun {
+        private: false,
         checkpoints: Vec::new(),
         resumes: Vec::new(),
         outputs: Vec::new(),

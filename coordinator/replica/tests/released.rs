@@ -94,6 +94,7 @@ fn settings(world: &mut World) {
         expires_us: Some(world.now_us + 1),
         revoked: false,
         created_by: None,
+        grantor: None,
     };
     let hash = "a hash".to_owned();
     world.accept(Command::CreateToken(commands::CreateToken { hash, token }));

@@ -206,6 +206,7 @@ mod tests {
             expires_us: None,
             revoked: false,
             created_by: None,
+            grantor: None,
         };
         let hash = "0".repeat(64);
         let mut state = State::default();

@@ -124,9 +124,13 @@ impl Identity {
         if self.role.includes(needed) {
             Ok(())
         } else {
-            Err(ApiError::forbidden(format!("{} has the role {}", self.user, self.role.as_str()))
-                .allowed(format!("role {} or above", needed.as_str()))
-                .hint("ask a platform engineer for a token with that role: platform tokens create"))
+            Err(
+                ApiError::forbidden(format!("{} has the role {}", self.user, self.role.as_str()))
+                    .allowed(format!("role {} or above", needed.as_str()))
+                    .hint(
+                        "ask an administrator for a token with that role: platform tokens create",
+                    ),
+            )
         }
     }
 
@@ -152,7 +156,7 @@ impl Identity {
             .tokens()
             .values()
             .filter(|token| token.role == Role::TenantAdmin && token.tenant == **tenant)
-            .filter(|token| token.holds(now_us))
+            .filter(|token| state.is_valid(token, now_us))
             .map(|token| token.user.as_str())
             .collect();
         administrators.sort_unstable();
@@ -215,7 +219,7 @@ pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
     }
     app.driver.read(|state| {
         let token = state.tokens().get(&hash_secret(secret));
-        let token = token.filter(|token| token.holds(now_us))?;
+        let token = token.filter(|token| state.is_valid(token, now_us))?;
         app.token_uses.note(&token.id, now_us);
         Some(Identity {
             user: token.user.clone(),
@@ -256,7 +260,7 @@ fn rights_of(app: &App, token: &str) -> Option<(TenantName, Role)> {
                 .map(|speaker| (speaker.tenant, speaker.role));
         }
         let mut tokens = state.tokens().values();
-        let token = tokens.find(|known| known.id == token && known.holds(now_us));
+        let token = tokens.find(|known| known.id == token && state.is_valid(known, now_us));
         token.map(|token| (token.tenant.clone(), token.role))
     })
 }

@@ -156,8 +156,11 @@ impl App {
     /// Whether the caller may read a blob, if it exists. Does not cover packages, for which all runs have to be
     /// searched.
     async fn has(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
+        // Not `has_uploaded`, which copies to a majority: reads must work while other disks are full.
+        let receipt = address(&self.seal.receipt(&identity.tenant, sha256));
         Ok(identity.role.includes(Role::PlatformAdmin)
-            || self.has_uploaded(&identity.tenant, sha256).await?
+            || self.blobs.size(&receipt).await?.is_some()
+                && self.blobs.size(sha256).await?.is_some()
             || self.is_referred_to(identity, sha256).await?)
     }
 
@@ -171,6 +174,7 @@ impl App {
             referrers.iter().any(|referrer| {
                 let owner = referrer.model_owner.as_deref().unwrap_or_default();
                 identity.may_see_named(owner)
+                    || referrer.is_shared && identity.may_see_named(&referrer.tenant)
                     || owner.is_empty()
                         && sees_tracked(
                             state,

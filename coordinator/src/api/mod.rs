@@ -11,6 +11,7 @@ mod audit;
 mod auth;
 mod blobs;
 mod budgets;
+mod changes;
 mod checkpoints;
 mod cluster;
 mod convert;
@@ -42,6 +43,7 @@ mod missing;
 mod mlflow;
 mod notifications;
 mod off_platform;
+mod offboarding;
 mod openapi;
 mod operations;
 mod outlook;
@@ -50,16 +52,19 @@ mod pages;
 mod passing_on;
 mod people;
 mod pipelines;
+mod queue;
 mod refusals;
 mod routes;
 mod routing;
 mod runs;
 mod schedules;
+mod search;
 mod secrets;
 mod sessions;
 mod settings;
 mod sign_on;
 mod slow_bodies;
+mod storage;
 mod support;
 #[cfg(test)]
 mod tests;
@@ -67,6 +72,7 @@ mod tickets;
 mod tokens;
 mod tracking;
 mod unsent;
+mod visibility;
 mod waste;
 mod watch;
 
@@ -84,7 +90,7 @@ pub use refusals::Refusals;
 pub use sessions::Codes;
 pub use tickets::Logins;
 
-use crate::blobs::Blobs;
+use crate::blobs::{Blobs, Replication};
 use crate::driver::DriverHandle;
 use crate::member::Member;
 use crate::run_tokens::RunTokens;
@@ -125,6 +131,8 @@ pub struct Parts {
     pub tracking: Tracking,
     /// Content-addressed bytes.
     pub blobs: Blobs,
+    /// Where the copies of the blobs are.
+    pub replication: Arc<Replication>,
     /// Agents' sessions.
     pub hub: Hub,
     /// Connections of users to live runs (`platform exec`).

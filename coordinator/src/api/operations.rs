@@ -11,7 +11,7 @@ use super::{
     pipelines, prometheus, runs, schedules, secrets, sessions, settings, sign_on, tokens, tracking,
     watch,
 };
-use super::{adoption_report, outputs, people, waste};
+use super::{adoption_report, offboarding, outputs, people, visibility, waste};
 use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use platform_proto::http::SIGN_ON_CALLBACK;
 
@@ -21,6 +21,10 @@ pub fn with_token() -> Routes {
         "Runs":
         /// List runs, newest first
         list_runs = GET "/v1/runs", Anyone(Viewer) => runs::list;
+        /// Filter, sort and count all runs, submitted or tracked elsewhere
+        search_runs = POST "/v1/search/runs", Anyone(Viewer) => super::search::find;
+        /// Count the waiting runs, and explain why the oldest wait
+        show_queue = GET "/v1/queue", Anyone(Viewer) => super::queue::show;
         /// Submit a run, an array or a sweep
         /// With `dry_run` it returns the plan: price, position in the queue and warnings.
         submit_run = POST "/v1/runs", Anyone(Member) => runs::submit;
@@ -59,6 +63,9 @@ pub fn with_token() -> Routes {
         /// The SDK writes them: one JSON object on each line, as docs/reference/journal.md describes. Records that are
         /// stored already are skipped.
         append_journal = POST "/v1/tracking/{run}/journal", Owner => tracking::append;
+        /// Share a run with its tenant, or make it private
+        /// Applies to runs tracked outside the platform, with their nested runs.
+        set_run_visibility = PUT "/v1/tracking/{run}/visibility", Owner => visibility::set;
         /// List registered models
         list_models = GET "/v1/models", Anyone(Viewer) => tracking::models;
         /// Show a registered model with its versions
@@ -69,6 +76,8 @@ pub fn with_token() -> Routes {
         list_pipelines = GET "/v1/pipelines", Anyone(Viewer) => pipelines::list;
         /// Show a run of a pipeline with its steps
         show_pipeline = GET "/v1/pipelines/{run}", Tenant(Viewer) => pipelines::show;
+        /// List the cache candidates for a step
+        list_cache_candidates = GET "/v1/pipelines/{run}/cache", Tenant(Viewer) => pipelines::cache_candidates;
         /// Get the run of a step
         /// It is a run of the tenant with the same key that has succeeded or is under way, or else a new one. Steps that
         /// no other pipeline waits for are cancelled when the pipeline's run ends.
@@ -251,12 +260,21 @@ pub fn with_token() -> Routes {
         /// Each newcomer gets an access token of their own, with the role `member`.
         create_invitation = POST "/v1/invitations", Anyone(TenantAdmin) => invitations::create;
         /// List access tokens
-        /// Platform administrators see all tokens, others their own.
+        /// Users see their own tokens, tenant administrators those of their tenants, platform administrators all.
         list_tokens = GET "/v1/tokens", Anyone(Viewer) => tokens::tokens;
         /// Create an access token
-        create_token = POST "/v1/tokens", Anyone(PlatformAdmin) => tokens::create_token;
+        /// It has at most the caller's rights. It ends with the caller's access, unless they are a platform administrator.
+        create_token = POST "/v1/tokens", Tenant(Viewer) => tokens::create_token;
+        /// Show an access token, and the tokens that would be revoked with it
+        show_token = GET "/v1/tokens/{token}", Owner => tokens::show_token;
+        /// Renew an access token
+        /// Only platform administrators can extend their own access.
+        renew_token = POST "/v1/tokens/{token}/renew", Owner => tokens::renew_token;
         /// Revoke an access token
-        revoke_token = DELETE "/v1/tokens/{token}", User => tokens::revoke_token;
+        revoke_token = DELETE "/v1/tokens/{token}", Owner => tokens::revoke_token;
+        /// End all access of a person
+        /// Revokes their tokens, sessions and invitations, pauses their schedules and removes their notification channels.
+        revoke_access = DELETE "/v1/people/{user}/access", Tenant(TenantAdmin) => offboarding::revoke;
         /// List the people who have signed on through the provider
         list_accounts = GET "/v1/accounts", Anyone(PlatformAdmin) => sign_on::accounts;
         /// Assign a user name to a person of the provider
@@ -330,7 +348,13 @@ pub fn with_token() -> Routes {
         /// Download a backup of the replicated state
         /// `platform cluster restore` reads it.
         read_snapshot = GET "/v1/cluster/snapshot", Anyone(PlatformAdmin) => cluster::snapshot;
+        /// Download a consistent dump of the database
+        /// `platform cluster backup create` saves it after the snapshot.
+        read_database = GET "/v1/cluster/database", Anyone(PlatformAdmin) => super::storage::database;
+        /// List all stored files, for a backup
+        list_stored_files = GET "/v1/cluster/files", Anyone(PlatformAdmin) => super::storage::files;
         /// Remove a coordinator from the cluster
+        /// The response is 409 if it has, or may have, the last copy of a file.
         remove_coordinator = DELETE "/v1/cluster/coordinators/{coordinator}", Anyone(PlatformAdmin) => cluster::remove;
         /// Revoke the certificate of a node's agent
         revoke_agent = DELETE "/v1/cluster/agents/{node}", Anyone(PlatformAdmin) => cluster::revoke;

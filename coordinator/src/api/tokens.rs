@@ -1,4 +1,4 @@
-//! Access tokens: who has them, and new ones, whose secret is shown once.
+//! Access tokens: who may create, list, renew and revoke which of them.
 
 use super::App;
 use super::auth::{Call, Identity};
@@ -7,14 +7,20 @@ use super::idempotency::IdempotencyKey;
 use crate::secrets::{hash_secret, token_id, token_secret};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{DEPLOYMENTS_LEVEL, Role, TenantName, Token, UserName};
+use coordinator_core::model::{
+    DEPLOYMENTS_LEVEL, Grantor, INTEGRITY_LEVEL, Role, TenantName, Token, UserName,
+};
 use coordinator_core::state::{Command, State, commands};
-use platform_proto::http::{TokenCreated, TokenList, TokenRequest, TokenView};
+use platform_proto::http::{TokenCreated, TokenList, TokenRenewal, TokenRequest, TokenView};
 
 /// How long access tokens hold unless somebody says otherwise.
 const DEFAULT_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
+/// Maximum lifetime that anybody but a platform administrator may set.
+const MAX_TTL_MS: u64 = 365 * 24 * 3_600 * 1000;
 
-fn view(app: &App, state: &State, token: &Token) -> TokenView {
+/// A token as clients see it.
+pub fn view(app: &App, state: &State, token: &Token) -> TokenView {
+    let now_us = crate::now_us();
     let creator = token.created_by.as_deref();
     TokenView {
         id: token.id.clone(),
@@ -26,17 +32,93 @@ fn view(app: &App, state: &State, token: &Token) -> TokenView {
         revoked: token.revoked,
         owner: creator.map(|actor| actor.trim_start_matches("user:").to_owned()),
         last_used_us: app.token_uses.last_us(state, &token.id),
+        delegated: token.granted_by().is_some(),
+        suspended: token.holds(now_us) && !state.is_valid(token, now_us),
+        dependents: Vec::new(),
     }
 }
 
-/// GET /v1/tokens. Platform administrators see all tokens, others their own.
+/// The role that a caller needs to create or manage a token with this role.
+fn required_role(role: Role) -> Role {
+    match role {
+        Role::Invitation => Role::TenantAdmin,
+        Role::Agent | Role::Gateway => Role::PlatformAdmin,
+        role => role,
+    }
+}
+
+/// Whether the caller administers the token's tenant, with at least the token's rights.
+pub fn administers(identity: &Identity, token: &Token) -> bool {
+    let needed = required_role(token.role).max(Role::TenantAdmin);
+    identity.role.includes(needed) && identity.may_see(&token.tenant)
+}
+
+/// Whether the token has the caller's name, or was delegated by them.
+fn is_own(state: &State, identity: &Identity, token: &Token) -> bool {
+    let mut grantors = state.token_chain(token).filter_map(Token::granted_by);
+    token.role.is_a_users() && identity.owns(&token.user, &token.tenant)
+        || grantors.any(|grantor| identity.owns(&grantor.user, &grantor.tenant))
+}
+
+/// The hash of the caller's token, if that is a delegated one.
+fn delegated_hash(state: &State, identity: &Identity) -> Option<String> {
+    let (hash, token) = state.token_entry(&identity.token).ok()?;
+    token.grantor.is_some().then(|| hash.clone())
+}
+
+/// Rejects the token of a run: the run's code must not get access that outlasts it.
+fn require_no_run(identity: &Identity) -> Result<(), ApiError> {
+    match identity.run() {
+        Some(run) => Err(ApiError::forbidden(format!(
+            "the token of {run} cannot create or renew tokens"
+        ))
+        .hint("create the token outside the run, and pass it as a secret")),
+        None => Ok(()),
+    }
+}
+
+fn expiry_us(identity: &Identity, ttl_ms: Option<u64>) -> Result<u64, ApiError> {
+    let ttl_ms = ttl_ms.unwrap_or(DEFAULT_TTL_MS);
+    if identity.role != Role::PlatformAdmin && !(1..=MAX_TTL_MS).contains(&ttl_ms) {
+        return Err(ApiError::invalid(format!(
+            "a lifetime of {} s is out of range",
+            ttl_ms / 1000
+        ))
+        .allowed("1 s to 365 d"));
+    }
+    Ok(crate::now_us().saturating_add(ttl_ms.saturating_mul(1000)))
+}
+
+/// The grantor of a token that the caller creates. `None`: the token does not depend on the caller's access.
+fn grantor(app: &App, identity: &Identity, new: &New) -> Option<Box<Grantor>> {
+    let is_delegated = match new.role {
+        // Until all coordinators are upgraded, `created_by` stands in for the grantor.
+        Role::Invitation => app.supports(INTEGRITY_LEVEL),
+        _ => !matches!(identity.role, Role::PlatformAdmin | Role::Invitation),
+    };
+    let as_administrator =
+        identity.role.includes(Role::TenantAdmin) && !identity.owns(&new.user, &new.tenant);
+    is_delegated.then(|| {
+        Box::new(Grantor {
+            user: identity.user.clone(),
+            tenant: identity.tenant.clone(),
+            role: if as_administrator {
+                Role::TenantAdmin
+            } else {
+                required_role(new.role)
+            },
+            parent: app.driver.read(|state| delegated_hash(state, identity)),
+        })
+    })
+}
+
+/// GET /v1/tokens.
 pub async fn tokens(Call { app, identity }: Call) -> Json<TokenList> {
-    let all = identity.role.includes(Role::PlatformAdmin);
     let mut tokens: Vec<TokenView> = app.driver.read(|state| {
         state
             .tokens()
             .values()
-            .filter(|token| all || identity.owns(&token.user, &token.tenant))
+            .filter(|token| administers(&identity, token) || is_own(state, &identity, token))
             .map(|token| view(&app, state, token))
             .collect()
     });
@@ -53,12 +135,21 @@ pub async fn create_token(
     Call { app, identity }: Call,
     Json(request): Json<TokenRequest>,
 ) -> Result<Json<TokenCreated>, ApiError> {
-    identity.require(Role::PlatformAdmin)?;
+    require_no_run(&identity)?;
     let role = Role::parse(&request.role).ok_or_else(|| {
         ApiError::invalid(format!("role {:?} is not known", request.role))
             .allowed("viewer, member, tenant-admin, platform-admin, agent, gateway")
     })?;
     let tenant = TenantName::new(&request.tenant)?;
+    identity.require(required_role(role))?;
+    if !identity.may_see(&tenant) {
+        return Err(ApiError::forbidden(format!(
+            "{} cannot create tokens in tenant {tenant}",
+            identity.user
+        ))
+        .allowed("your own tenant; for a tenant-admin also those below it")
+        .hint(format!("use --tenant {}", identity.tenant)));
+    }
     let user = UserName::new(&request.user)?;
     let new = New {
         user,
@@ -92,15 +183,15 @@ pub async fn issue(
     new: New,
     command: impl FnOnce(String, Token) -> Command,
 ) -> Result<Json<TokenCreated>, ApiError> {
-    let ttl_ms = new.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
     let id = token_id()?;
     let token = Token {
         id: id.clone(),
+        grantor: grantor(app, identity, &new),
         user: new.user,
         tenant: new.tenant,
         role: new.role,
         created_us: 0,
-        expires_us: Some(crate::now_us().saturating_add(ttl_ms.saturating_mul(1000))),
+        expires_us: Some(expiry_us(identity, new.ttl_ms)?),
         revoked: false,
         // Coordinators of older versions cannot read this field from the log.
         created_by: app.supports(DEPLOYMENTS_LEVEL).then(|| identity.actor()),
@@ -114,36 +205,99 @@ pub async fn issue(
 
 /// The token with this id.
 pub fn find_token(app: &App, id: &str) -> Result<TokenView, ApiError> {
-    app.driver.read(|state| {
-        state
-            .tokens()
-            .values()
-            .find(|token| token.id == id)
-            .map(|token| view(app, state, token))
-            .ok_or_else(|| {
-                ApiError::not_found(format!("token {id:?} does not exist"))
-                    .hint("see the tokens with: platform tokens list")
-            })
-    })
+    app.driver
+        .read(|state| Ok(view(app, state, state.token(id)?)))
 }
 
-/// DELETE /v1/tokens/{token}. Users revoke their own tokens, platform administrators any.
+/// Nobody extends their own access, neither directly nor through a token that they have delegated.
+fn may_renew(state: &State, identity: &Identity, token: &Token) -> bool {
+    let parent = delegated_hash(state, identity);
+    let is_grantor = token.grantor.as_ref().is_some_and(|grantor| {
+        identity.owns(&grantor.user, &grantor.tenant)
+            && identity.role.includes(grantor.role)
+            && grantor.parent == parent
+    });
+    let is_for_another = parent.is_none() && token.user != identity.user;
+    identity.role == Role::PlatformAdmin
+        || is_grantor
+        || is_for_another && administers(identity, token)
+}
+
+/// POST /v1/tokens/{token}/renew.
+pub async fn renew_token(
+    Call { app, identity }: Call,
+    Path(id): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<TokenRenewal>,
+) -> Result<Json<TokenView>, ApiError> {
+    require_no_run(&identity)?;
+    if !app.driver.read(|state| {
+        state
+            .token(&id)
+            .map(|token| may_renew(state, &identity, token))
+    })? {
+        return Err(ApiError::forbidden(format!("{} cannot renew {id}", identity.user))
+            .allowed("tokens that you created; for a tenant-admin also those of the tenant's other users")
+            .hint(format!("ask an administrator for: platform tokens renew {id}")));
+    }
+    let expires_us = expiry_us(&identity, request.ttl_ms)?;
+    let command = Command::RenewToken(commands::RenewToken {
+        id: id.clone(),
+        expires_us,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    Ok(Json(find_token(&app, &id)?))
+}
+
+/// A token that was handed to a program must not be able to lock its owner out.
+fn may_revoke(state: &State, identity: &Identity, token: &Token) -> bool {
+    let is_holder = match delegated_hash(state, identity) {
+        Some(_) => state.token_chain(token).any(|one| one.id == identity.token),
+        None => is_own(state, identity, token),
+    };
+    is_holder || administers(identity, token)
+}
+
+/// DELETE /v1/tokens/{token}.
 pub async fn revoke_token(
     Call { app, identity }: Call,
     Path(id): Path<String>,
     key: IdempotencyKey,
 ) -> Result<Json<TokenView>, ApiError> {
-    let token = find_token(&app, &id)?;
-    if (token.user.as_str(), token.tenant.as_str())
-        != (identity.user.as_str(), identity.tenant.as_str())
-    {
-        identity.require(Role::PlatformAdmin)?;
-    }
-    app.propose(
-        &identity,
-        key.checked()?,
-        Command::RevokeToken(commands::RevokeToken { id: id.clone() }),
-    )
-    .await?;
-    Ok(Json(find_token(&app, &id)?))
+    let dependents = revocation(&app, &identity, &id)?.dependents;
+    let command = Command::RevokeToken(commands::RevokeToken { id: id.clone() });
+    app.propose(&identity, key.checked()?, command).await?;
+    Ok(Json(TokenView {
+        dependents,
+        ..find_token(&app, &id)?
+    }))
+}
+
+/// GET /v1/tokens/{token}. It is the dry run of a revocation: earlier coordinators would ignore a query on DELETE.
+pub async fn show_token(
+    Call { app, identity }: Call,
+    Path(id): Path<String>,
+) -> Result<Json<TokenView>, ApiError> {
+    revocation(&app, &identity, &id).map(Json)
+}
+
+/// A token that the caller may revoke, with the tokens that would end with it.
+fn revocation(app: &App, identity: &Identity, id: &str) -> Result<TokenView, ApiError> {
+    app.driver.read(|state| {
+        let token = state.token(id)?;
+        if !may_revoke(state, identity, token) {
+            return Err(
+                ApiError::forbidden(format!("{} cannot manage {id}", identity.user)).allowed(
+                    "your own tokens; for a tenant-admin also those of the tenant's users",
+                ),
+            );
+        }
+        let mut dependents =
+            state.tokens_ending_with(&token.user, crate::now_us(), &|one| one.id == id);
+        dependents.retain(|one| one != id);
+        Ok(TokenView {
+            dependents,
+            ..view(app, state, token)
+        })
+    })
 }

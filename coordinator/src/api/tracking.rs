@@ -52,23 +52,13 @@ pub fn is_workload_writer(writer: &str) -> bool {
     })
 }
 
-/// Refuses a caller who may read a run but not change it: it belongs to another user, and the caller is no tenant
-/// administrator.
-fn check_own(app: &App, identity: &Identity, tracked: &str) -> Result<(), ApiError> {
-    app.driver.read(|state| {
-        let run = platform_run(tracked).and_then(|id| state.runs().get(&id));
-        run.map_or(Ok(()), |run| identity.require_own(state, &run.into()))
-    })
-}
-
-/// Whether the caller may see a tracked run. Runs of the platform and those of experiments are visible to their tenant,
-/// others only to their user.
+/// Whether the caller may see a tracked run. A run is visible to its tenant, unless it is private.
 pub fn sees(state: &Replicated, identity: &Identity, run: &store::RunSummary) -> bool {
-    let is_shared = !run.experiment.is_empty() && identity.may_see_named(&run.tenant);
+    let is_shared = run.is_shared && identity.may_see_named(&run.tenant);
     is_shared || sees_tracked(state, identity, &run.run, &run.user, &run.tenant)
 }
 
-/// [`sees`], by id of the run, its user and the user's tenant.
+/// [`sees`] for a run that is not shared, by id of the run, its user and the user's tenant.
 pub fn sees_tracked(
     state: &Replicated,
     identity: &Identity,
@@ -91,7 +81,7 @@ pub fn sees_tracked(
 }
 
 /// Refuses a caller who may not see this tracked run.
-async fn check_access(
+pub async fn check_access(
     app: &App,
     identity: &Identity,
     tracked: &str,
@@ -112,11 +102,12 @@ async fn check_access(
 
 /// POST /v1/tracking/{run}/journal. The SDK uses it outside the platform, and `platform sync`.
 pub async fn append(
-    Call { app, identity }: Call,
+    call: Call,
     Path(tracked): Path<String>,
     Query(query): Query<AppendQuery>,
     lines: Bytes,
 ) -> Result<Json<JournalAnswer>, ApiError> {
+    let Call { app, identity } = &call;
     identity.require(Role::Member)?;
     if query.writer.starts_with("agent-") {
         return Err(ApiError::forbidden(format!(
@@ -132,8 +123,15 @@ pub async fn append(
         ))
         .allowed("w- and 16 hexadecimal digits"));
     }
-    check_access(&app, &identity, &tracked).await?;
-    check_own(&app, &identity, &tracked)?;
+    let known = check_access(app, identity, &tracked).await?;
+    let resource = match &known {
+        Some(run) => Some(call.run_resource(&run.summary)),
+        None => call.submitted_resource(&tracked),
+    };
+    if let Some(resource) = resource {
+        call.authorize_logging(&resource).await?;
+    }
+    let mut has_files = false;
     let tenant = platform_run(&tracked).and_then(|id| {
         app.driver
             .read(|state| Some(state.runs().get(&id)?.tenant.clone()))
@@ -147,9 +145,22 @@ pub async fn append(
     let outcome = app
         .tracking
         .append_journal_of(&tracked, &author, &query.writer, lines, |named| {
-            app.foreign(&identity, named)
+            has_files = true;
+            app.foreign(identity, named)
         })
         .await?;
+    if let Some(known) = known.filter(|_| has_files) {
+        let before = known
+            .artifacts
+            .iter()
+            .map(|file| (&file.path, &file.sha256));
+        let before: BTreeMap<_, _> = before.collect();
+        for new in app.tracking.artifacts(&tracked).await? {
+            if let Some(old) = before.get(&new.path) {
+                call.audit_replacement(&tracked, old, &new).await?;
+            }
+        }
+    }
     let results = outcome
         .results
         .iter()
@@ -332,7 +343,7 @@ pub fn end_of<'a>(
 }
 
 /// Closes the tracked run of a killed script with the end of its run.
-fn over_with_its_run(app: &App, state: &Replicated, tracked: TrackedRun) -> TrackedRun {
+pub(super) fn over_with_its_run(app: &App, state: &Replicated, tracked: TrackedRun) -> TrackedRun {
     match end_of(app, state, &tracked.run, &tracked.status) {
         Some((ended_us, end)) => closed_by(tracked, ended_us, end),
         None => tracked,
@@ -502,6 +513,7 @@ async fn model_view(
 
 fn summary_view(run: store::RunSummary) -> TrackedRun {
     TrackedRun {
+        private: !run.is_shared && platform_run(&run.run).is_none(),
         run: run.run,
         name: run.name,
         parent: run.parent,
@@ -524,7 +536,7 @@ fn summary_view(run: store::RunSummary) -> TrackedRun {
     }
 }
 
-fn tracked_view(run: store::TrackedRun) -> TrackedRun {
+pub(super) fn tracked_view(run: store::TrackedRun) -> TrackedRun {
     TrackedRun {
         params: run.params,
         metrics: latest_view(run.metrics),

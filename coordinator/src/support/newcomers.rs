@@ -22,13 +22,13 @@ pub struct Person {
 pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
     let tokens = state.tokens().values();
     let mut tokens: Vec<_> = tokens
-        .filter(|token| token.role.includes(Role::Viewer))
+        .filter(|token| token.role.includes(Role::Viewer) && token.service_owner().is_none())
         .collect();
     tokens.sort_by_key(|token| token.created_us);
     let (mut firsts, mut people) = (BTreeMap::new(), BTreeMap::new());
     for token in tokens {
         let first_us = *firsts.entry(&token.user).or_insert(token.created_us);
-        if token.holds(now_us) {
+        if state.is_valid(token, now_us) {
             people.insert(
                 token.user.clone(),
                 Person {

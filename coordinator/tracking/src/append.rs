@@ -7,6 +7,7 @@ use crate::journal::{Body, Readings, Record};
 use crate::registry::{Version, store_version};
 use crate::series::{self, OpenSeries};
 use crate::views::{Appended, Artifact, Author, Past};
+use crate::visibility;
 use crate::{checkpoints, details, outputs};
 use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
@@ -302,6 +303,10 @@ impl Target<'_, '_> {
                 if let Some(provenance) = provenance {
                     details::add_provenance(self.transaction, self.run, *provenance).await?;
                 }
+                if !self.is_opened().await? {
+                    visibility::set_default(self.transaction, self.run_id, parent.as_deref())
+                        .await?;
+                }
                 // Opened again (another member, another attempt, resumed): it runs, and it began when
                 // it first did.
                 self.transaction
@@ -411,7 +416,10 @@ impl Target<'_, '_> {
         }
     }
 
-    async fn store_tags(&mut self, tags: BTreeMap<String, String>) -> Result<(), sqlx::Error> {
+    async fn store_tags(&mut self, mut tags: BTreeMap<String, String>) -> Result<(), sqlx::Error> {
+        if let Some(value) = tags.remove(visibility::TAG) {
+            visibility::set(self.transaction, self.run_id, &value).await?;
+        }
         let statement = if self.is_superseded {
             "INSERT INTO run_tag (run_id, name, value) VALUES ($1, $2, $3) \
              ON CONFLICT (run_id, name) DO NOTHING"

@@ -13,6 +13,7 @@ use crate::search::param_text;
 use crate::series::{self, OpenSeries};
 use crate::store::Tracking;
 use crate::views::{Artifact, Author, RunSummary};
+use crate::visibility;
 use sqlx::AssertSqlSafe;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -126,6 +127,7 @@ impl Target {
         value: &str,
     ) -> Result<(), sqlx::Error> {
         let statement = match name {
+            visibility::TAG => return visibility::set(transaction, self.id, value).await,
             NAME => transaction.query("UPDATE tracked_run SET name = $2 WHERE id = $1"),
             PARENT if is_tracked_run(value) => {
                 transaction.query("UPDATE tracked_run SET parent = $2 WHERE id = $1")
@@ -313,6 +315,7 @@ impl Tracking {
                     .bind(&run.context.to_string())
                     .fetch_one()
                     .await?;
+visibility::set_default(transaction, id, run.parent.as_deref()).await?;
                 for (name, value) in &run.tags {
                     Target { id }.set_tag(transaction, name, value).await?;
                 }
@@ -338,7 +341,7 @@ impl Tracking {
                 };
                 let deleted_us = match change.is_deleted {
                     Some(true) => "COALESCE(deleted_us, $5)",
-                    Some(false) => "CASE WHEN $5 > 0 THEN NULL END",
+                    Some(false) => "NULLIF($5, $5)",
                     None => "CASE WHEN $5 > 0 THEN deleted_us END",
                 };
                 let sql = format!(
@@ -354,6 +357,27 @@ impl Tracking {
             })
         })
         .await
+    }
+
+    /// The first run of each user in an experiment, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// The database failed.
+    pub async fn first_runs_of(
+        &self,
+        experiment: &str,
+        with_deleted: bool,
+    ) -> Result<Vec<RunSummary>, TrackingError> {
+        let sql = format!(
+            "{} FROM tracked_run r WHERE r.id IN (SELECT MIN(id) FROM tracked_run \
+             WHERE experiment = $1 AND ($2 OR deleted_us IS NULL) GROUP BY user_name, tenant) ORDER BY r.id",
+            reads::RUN_COLUMNS
+        );
+        let mut snapshot = self.read().await?;
+        let query = snapshot.query(AssertSqlSafe(sql)).bind(experiment);
+        let rows: Vec<reads::RunRow> = query.bind(with_deleted).fetch_all().await?;
+        rows.into_iter().map(|row| Ok(row.summary()?)).collect()
     }
 
     /// Deletes or restores all runs of an experiment. Restored are those that were deleted with it.

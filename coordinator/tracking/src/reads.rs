@@ -10,6 +10,7 @@ use crate::views::{
     Artifact, Latest, ModelVersion, Progress, Referrer, RegisteredModel, RunSummary, Series,
     TrackedRun,
 };
+use crate::visibility::is_shared;
 use futures::TryStreamExt;
 use sqlx::AssertSqlSafe;
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +21,7 @@ const FILLED_AT_ONCE: usize = 1_000;
 /// The beginning of a statement that reads `tracked_run r`.
 pub(crate) const RUN_COLUMNS: &str = "SELECT r.id, r.run, r.user_name, r.tenant, r.name, r.parent, r.status, \
                                       r.started_us, r.ended_us, r.error, r.context, r.progress_done, \
-                                      r.progress_total, r.experiment, r.deleted_us";
+                                      r.progress_total, r.experiment, r.deleted_us, r.visibility";
 
 impl Tracking {
     /// Everything tracked of a run but its points. `None`: nothing was ever recorded.
@@ -106,9 +107,9 @@ impl Tracking {
     /// Runs that keep this blob as an artifact, and those that registered a model that has it as a file.
     pub async fn referrers(&self, sha256: &str) -> Result<Vec<Referrer>, TrackingError> {
         let mut snapshot = self.read().await?;
-        let of_runs: Vec<(String, String, String)> = snapshot
+        let of_runs: Vec<(String, String, String, String)> = snapshot
             .query(
-                "SELECT DISTINCT r.run, r.user_name, r.tenant FROM artifact a \
+                "SELECT DISTINCT r.run, r.user_name, r.tenant, COALESCE(r.visibility, '') FROM artifact a \
                  JOIN tracked_run r ON r.id = a.run_id WHERE a.sha256 = $1",
             )
             .bind(sha256)
@@ -124,12 +125,15 @@ impl Tracking {
             .bind(&format!("%\"{sha256}\"%"))
             .fetch_all()
             .await?;
-        let of_runs = of_runs.into_iter().map(|(run, user, tenant)| Referrer {
-            run,
-            user,
-            tenant,
-            model_owner: None,
-        });
+        let of_runs = of_runs
+            .into_iter()
+            .map(|(run, user, tenant, visibility)| Referrer {
+                is_shared: is_shared(Some(&visibility), ""),
+                run,
+                user,
+                tenant,
+                model_owner: None,
+            });
         let of_models = of_models
             .into_iter()
             .map(|(run, user, tenant, owner)| Referrer {
@@ -137,6 +141,7 @@ impl Tracking {
                 user,
                 tenant,
                 model_owner: Some(owner),
+                is_shared: false,
             });
         Ok(of_runs.chain(of_models).collect())
     }
@@ -380,12 +385,13 @@ record! {
         pub progress_total: Option<i64>,
         pub experiment: String,
         pub deleted_us: Option<i64>,
+        pub visibility: Option<String>,
     }
 }
 
 impl RunRow {
     /// How many columns it is read from.
-    pub(crate) const COLUMNS: usize = 15;
+    pub(crate) const COLUMNS: usize = 16;
 
     /// The run without its tags.
     pub(crate) fn summary(self) -> Result<RunSummary, sqlx::Error> {
@@ -402,6 +408,7 @@ impl RunRow {
             context: json(&self.context)?,
             tags: BTreeMap::new(),
             progress: progress(self.progress_done, self.progress_total),
+            is_shared: is_shared(self.visibility.as_deref(), &self.experiment),
             experiment: self.experiment,
             is_deleted: self.deleted_us.is_some(),
         })

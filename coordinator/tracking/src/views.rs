@@ -79,6 +79,8 @@ pub struct RunSummary {
     pub experiment: String,
     /// Deleted runs are kept, and shown to who asks for them.
     pub is_deleted: bool,
+    /// Whether its tenant may read it. Applies only to runs outside the platform.
+    pub is_shared: bool,
 }
 
 /// Everything tracked of a run but its points.
@@ -134,6 +136,8 @@ pub struct Referrer {
     pub tenant: String,
     /// The tenant that owns the model; absent where the blob is an artifact of the run.
     pub model_owner: Option<String>,
+    /// Whether the blob is an artifact of a run that was shared with its tenant.
+    pub is_shared: bool,
 }
 
 /// One stored file.

@@ -521,6 +521,45 @@ pub struct TokenView {
     /// When it was last used. After a restart of the coordinator it can be up to an hour too early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used_us: Option<u64>,
+    /// Whether it is valid only while its owner has access.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub delegated: bool,
+    /// Whether it is invalid only because its owner has no access now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
+    /// Ids of the tokens and invitations that end when it is revoked. Lists leave this out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependents: Vec<String>,
+}
+
+/// A new lifetime for an access token.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TokenRenewal {
+    /// How long the token is valid from now. Absent: 90 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+}
+
+/// What ends with a person's access, and what remains.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AccessRevoked {
+    /// User name.
+    pub user: String,
+    /// Tenant of the user.
+    pub tenant: String,
+    /// Revoked tokens, sessions and invitations.
+    pub tokens: Vec<TokenView>,
+    /// Paused schedules, as `TENANT/NAME`.
+    pub schedules: Vec<String>,
+    /// Tokens that stay valid: those from the person's invitations, and those created as a platform administrator.
+    pub remaining_tokens: Vec<TokenView>,
+    /// The person's runs that have not ended. They continue, without access to the API.
+    pub remaining_runs: Vec<String>,
+    /// Whether the person uses single sign-on, and can log in again until the provider disables them.
+    pub single_sign_on: bool,
+    /// Whether this was a dry run, which changes nothing.
+    pub dry_run: bool,
 }
 
 /// Access tokens that the caller may see.

@@ -79,6 +79,9 @@ pub struct TrackedRun {
     pub status: String,
     /// User who recorded it.
     pub user: String,
+    /// Whether it is hidden from the other users of its tenant.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub private: bool,
     /// When it started.
     pub started_us: u64,
     /// When it ended.
@@ -115,6 +118,23 @@ pub struct TrackedRun {
     /// The first error among the ranks, in the last attempt that had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_failure: Option<RankFailure>,
+}
+
+/// Who may read a run that was tracked outside the platform.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VisibilityRequest {
+    /// True: only its owner and platform administrators. False: its tenant too.
+    pub private: bool,
+}
+
+/// The result of a change of visibility.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VisibilityChanged {
+    /// Ids of the run and of the runs nested in it.
+    pub runs: Vec<String>,
+    /// Whether they are private now.
+    pub private: bool,
 }
 
 /// A stored file.

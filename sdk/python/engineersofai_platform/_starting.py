@@ -8,7 +8,7 @@ import sys
 import threading
 
 from . import _process, _settings
-from ._errors import PlatformError
+from ._errors import PlatformError, say
 from ._runs import Run
 from ._sweeps import sweep_parameters
 from ._version import __version__
@@ -18,6 +18,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from typing import Any, Optional
 
+# The tag by which the server learns who may read a run.
+_VISIBILITY = "platform.visibility"
+# Ids of private runs. Their children carry the tag too, because a child may reach the server first.
+_private: set[str] = set()
 # The first run of a process inside a platform run is that run; later ones are its children.
 _attached = False
 # The run of the step that each thread is in, until the step asks for it.
@@ -41,21 +45,29 @@ def training_run(
     *,
     tags: Optional[Mapping[str, Any]] = None,
     params: Optional[Mapping[str, Any]] = None,
-    nested: bool = False,
+    nested: Optional[bool] = None,
     resume: Optional[str] = None,
     system_metrics_seconds: Optional[float] = None,
+    private: bool = False,
 ) -> Run:
     """Starts a run: in a `with` block, or until `close` or the end of the process.
 
     Inside `platform run` the first one is the platform's run and later ones are its children. Elsewhere
     it is a child of the run in whose `with` block it is started, with `nested=True` of the one that is
-    open, and else a run of its own. `resume` goes on with the run of that id. In a step of a
+    open, and else or with `nested=False` a run of its own.
+    `resume` goes on with the run of that id. In a step of a
     pipeline the first one is the step's run.
+
+    Your tenant can read the run. Outside the platform, `private=True` hides it and the runs nested in it.
     """
     global _attached
     for what, given in (("tags", tags), ("params", params)):
         if given is not None and not hasattr(given, "items"):
             raise PlatformError(f"{what}={given!r} is not a mapping; pass one such as {{'team': 'nlp'}}")
+    if private and (_settings.platform_run() or "").startswith("run-"):
+        say("private=True has no effect: a tenant sees every run that is submitted to the platform", once="private")
+    elif private:
+        tags = {**(tags or {}), _VISIBILITY: "private"}
     lent = None if nested or resume else _lent.pop(threading.get_ident(), None)
     if lent is not None:
         lent.set_tags(tags or {})
@@ -84,7 +96,10 @@ def training_run(
             parent = _process.enclosing_run() or inside
         else:
             identity = _settings.new_local_run()
-            parent = _process.enclosing_run() if nested else _process.surrounding_block()
+            if nested is None:
+                parent = _process.surrounding_block()
+            elif nested:
+                parent = _process.enclosing_run()
         own = identity == inside
         started = Run(
             engine,
@@ -103,6 +118,10 @@ def training_run(
                 started._recorder.set_step(key, step)
         _process.open_runs.append(started)
     tags = {**(_settings.platform_tags() if inside is not None else {}), **(tags or {})}
+    if parent in _private:
+        tags = {_VISIBILITY: "private", **tags}
+    if tags.get(_VISIBILITY, "tenant") != "tenant":
+        _private.add(identity)
     if own:
         from ._system import configure_agent
 

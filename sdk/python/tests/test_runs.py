@@ -86,6 +86,31 @@ def test_a_run_without_a_block_fails_when_the_script_does(script, store, online)
     assert close["status"] == "failed" and "ValueError: late" in close["error"]
 
 
+def test_nested_false_starts_a_run_of_its_own_inside_a_block(script, store, online):
+    script(
+        """
+        with platform.training_run("outer"):
+            platform.training_run("own", nested=False).close()
+            platform.training_run("child").close()
+        """,
+        **online,
+    )
+    assert [record["name"] for record in store.records(kind="open") if record.get("parent")] == ["child"]
+
+
+def test_a_private_run_and_its_children_are_private_from_their_first_record(script, store, online):
+    script(
+        """
+        with platform.training_run("outer", private=True):
+            platform.training_run("child").close()
+        platform.training_run("later").close()
+        """,
+        **online,
+    )
+    visibility = {record["name"]: record["tags"].get("platform.visibility") for record in store.records(kind="open")}
+    assert visibility == {"outer": "private", "child": "private", "later": None}
+
+
 def test_nested_runs_know_their_parent(script, store, online):
     script(
         """

@@ -4,7 +4,8 @@ use crate::output::Paint;
 use crate::output::amounts::{gpu_hours, moment};
 use crate::output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::{
-    NoteList, NoteSubject, NoteView, PeopleImported, PersonList, PersonRecord, PersonView, StayView,
+    AccessRevoked, NoteList, NoteSubject, NoteView, PeopleImported, PersonList, PersonRecord,
+    PersonView, StayView, TokenList, TokenView,
 };
 
 /// Names that the result of an import shows of each kind; `--json` has all.
@@ -51,6 +52,51 @@ pub fn people(list: &PersonList, paint: Paint) -> String {
         ("counted", 3),
     ];
     ranked_table(&heading, rows.collect(), paint)
+}
+
+/// `platform people remove --revoke-access`.
+pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> String {
+    let table = |tokens: &[TokenView]| match tokens {
+        [] => String::new(),
+        _ => super::tokens(
+            &TokenList {
+                tokens: tokens.to_vec(),
+            },
+            now_us,
+            paint,
+        ),
+    };
+    let (result, verb) = match revoked.dry_run {
+        true => ("would lose access; nothing was changed", "would be"),
+        false => ("no longer has access", "are"),
+    };
+    let mut parts = vec![format!("{} of {} {result}\n", revoked.user, revoked.tenant)];
+    for (heading, body) in [
+        (
+            format!("These tokens, sessions and invitations {verb} revoked"),
+            table(&revoked.tokens),
+        ),
+        (
+            format!("These schedules {verb} paused until somebody takes them over"),
+            revoked.schedules.join("\n"),
+        ),
+        (
+            "These tokens came from them and stay valid; check who holds each".to_owned(),
+            table(&revoked.remaining_tokens),
+        ),
+        (
+            "These runs continue until they end or you cancel them".to_owned(),
+            revoked.remaining_runs.join(" "),
+        ),
+    ] {
+        if !body.is_empty() {
+            parts.push(format!("{heading}:\n{}\n", body.trim_end()));
+        }
+    }
+    if revoked.single_sign_on {
+        parts.push("Disable them at the SSO provider too, or they can log in again.\n".to_owned());
+    }
+    parts.join("\n")
 }
 
 /// `platform people show`.

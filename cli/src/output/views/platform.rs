@@ -535,6 +535,7 @@ pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
         .map(|token| {
             let state = match token.expires_us {
                 _ if token.revoked => "revoked",
+                _ if token.suspended => "suspended",
                 Some(end) if end <= now_us => "expired",
                 _ => "valid",
             };

@@ -309,10 +309,26 @@ pub struct Token {
     /// Who made it, as the actor of an entry: nobody agrees to a request of their own through it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_by: Option<String>,
+    /// Set for a delegated token, which is valid only while its grantor has access.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grantor: Option<Box<Grantor>>,
+}
+
+/// The user who delegated some of their rights to a token.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Grantor {
+    /// User name.
+    pub user: UserName,
+    /// The user's tenant.
+    pub tenant: TenantName,
+    /// The role that the user must keep.
+    pub role: Role,
+    /// Hash of the token that the user called with, if that token is delegated too.
+    pub parent: Option<String>,
 }
 
 impl Token {
-    /// Whether it opens anything at this time.
+    /// Whether it is neither revoked nor expired. `State::is_valid` also checks its grantor.
     pub fn holds(&self, now_us: u64) -> bool {
         !self.revoked && self.expires_us.is_none_or(|end| end > now_us)
     }

@@ -12,6 +12,7 @@ mod capacity;
 mod caps;
 mod cluster;
 pub mod commands;
+mod delegation;
 mod dependencies;
 mod deployments;
 mod disconnects;

@@ -97,7 +97,7 @@ impl State {
         self.has_role(owner, needed)
     }
 
-    fn lies_in(&self, tenant: &TenantName, above: &TenantName) -> bool {
+    pub(super) fn lies_in(&self, tenant: &TenantName, above: &TenantName) -> bool {
         tenant_and_above(&self.tenants, tenant).any(|one| one.name == *above)
     }
 

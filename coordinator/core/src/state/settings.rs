@@ -5,6 +5,7 @@ use super::idleness::check_idle_policy;
 use super::{Event, Outcome, State};
 use crate::model::{Policy, Pool, Role, ScheduledPrice, Token, is_name};
 use crate::policy::{self, Refusal, RefusalKind, ensure, unknown_pool};
+use platform_spec::INTEGRITY_LEVEL;
 use std::collections::BTreeMap;
 
 const LONGEST_DESCRIPTION: usize = 500;
@@ -214,6 +215,7 @@ impl State {
     pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> Outcome {
         self.surroundings(&token.tenant)?;
         self.check_token_of_account(token)?;
+        self.check_delegation(token)?;
         if self.tokens.contains_key(hash) || self.tokens.values().any(|known| known.id == token.id)
         {
             return Err(Refusal::new(
@@ -240,6 +242,8 @@ impl State {
         let invitation = known.find(|known| {
             known.id == invitation && known.role == Role::Invitation && known.holds(self.time_us)
         });
+        let invitation = invitation
+            .filter(|one| self.rules() < INTEGRITY_LEVEL || self.is_valid(one, self.time_us));
         let Some(invitation) = invitation else {
             return Err(
                 Refusal::new(RefusalKind::NotFound, "the invitation has ended")
@@ -269,14 +273,9 @@ impl State {
     }
 
     pub(super) fn revoke_token(&mut self, id: &str) -> Outcome {
-        let Some(token) = self.tokens.values_mut().find(|token| token.id == id) else {
-            return Err(Refusal::new(
-                RefusalKind::NotFound,
-                format!("token {id:?} does not exist"),
-            )
-            .hint("see the tokens with: platform tokens list"));
-        };
-        token.revoked = true;
+        let user = self.token(id)?.user.clone();
+        self.revoke_tokens(&[id.to_owned()]);
+        self.revoke_orphans(&user);
         Ok(vec![Event::SettingsChanged])
     }
 }

@@ -120,6 +120,17 @@ impl State {
 
     /// The role of a user in a tenant, for what acts in their name while they are absent: runs and schedules.
     pub fn role_of(&self, user: &UserName, tenant: &TenantName, now_us: u64) -> Option<Role> {
+        self.role_by(user, tenant, now_us, &|token| self.is_valid(token, now_us))
+    }
+
+    /// The role of a user by their account, or else by those of their tokens that `counts` accepts.
+    pub(super) fn role_by(
+        &self,
+        user: &UserName,
+        tenant: &TenantName,
+        now_us: u64,
+        counts: &dyn Fn(&Token) -> bool,
+    ) -> Option<Role> {
         // The account decides and not its tokens, which are short and expire while the provider is unreachable.
         if let Some(account) = self.directory.accounts.get(user) {
             let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_US);
@@ -132,7 +143,7 @@ impl State {
             true => token.tenant == *tenant,
             false => token.role == Role::PlatformAdmin,
         });
-        let valid = tokens.filter(|token| token.holds(now_us));
+        let valid = tokens.filter(|token| counts(token));
         valid.map(|token| token.role).max()
     }
 
@@ -141,7 +152,8 @@ impl State {
         self.tokens_of(user).any(|token| token.tenant == *tenant)
     }
 
-    fn tokens_of<'a>(&'a self, user: &'a UserName) -> impl Iterator<Item = &'a Token> {
+    /// The tokens with this user name in all tenants, valid or not.
+    pub fn tokens_of<'a>(&'a self, user: &'a UserName) -> impl Iterator<Item = &'a Token> {
         let tokens = self.tokens.values();
         tokens.filter(move |token| token.user == *user && token.role.is_a_users())
     }
@@ -310,6 +322,7 @@ impl State {
             expires_us: Some(now_us),
             revoked: false,
             created_by: None,
+            grantor: None,
         };
         self.tokens.insert(login.hash.clone(), token);
         self.align_tokens(&user);
@@ -416,5 +429,6 @@ impl State {
                 token.revoked = token.expires_us.is_some() && !account.covers(token);
             }
         }
+        self.revoke_orphans(user);
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use coordinator_core::model::{Epoch, Role, RunId};
 use coordinator_core::state::Command;
 use coordinator_core::state::commands;
+use coordinator_tracking::Database;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
@@ -36,7 +37,7 @@ pub struct Platform {
 
 impl Platform {
     pub async fn start() -> Self {
-        let platform = Self::start_in(tempfile::tempdir().unwrap()).await;
+        let platform = Self::start_in(tempfile::tempdir().unwrap(), None).await;
         let node = json!({
             "name": "node-1", "pool": "default", "boot_id": "1", "devices": [], "cpu_milli": 64_000,
             "memory_mib": 512 * 1024, "runtimes": ["process"], "agent_version": "0.1.0",
@@ -56,13 +57,13 @@ impl Platform {
     pub async fn restarted(self) -> Self {
         self.coordinator.shutdown.cancel();
         self.coordinator.wait().await.unwrap();
-        Self::start_in(self.folder).await
+        Self::start_in(self.folder, None).await
     }
 
-    async fn start_in(folder: TempDir) -> Self {
+    pub async fn start_in(folder: TempDir, database: Option<Database>) -> Self {
         let config = CoordinatorConfig {
             data_folder: folder.path().join("coordinator"),
-            database: None,
+            database,
             listen: "127.0.0.1:0".parse().unwrap(),
             certificate: None,
             lease: DEFAULT_LEASE,
@@ -225,7 +226,7 @@ impl Platform {
         let question = json!({"question": PRIVATE});
         self.json("POST", "/v1/help", secret, &question).await;
         let spare = json!({"user": "ada", "tenant": "nlp", "role": "viewer"});
-        let spare = self.json("POST", "/v1/tokens", &admin, &spare).await;
+        let spare = self.json("POST", "/v1/tokens", secret, &spare).await;
         BTreeMap::from([
             ("run", run),
             ("array", array.as_str().unwrap().to_owned()),

@@ -1,4 +1,4 @@
-//! Every operation with a request for it, and who may call it.
+//! Every operation with a request for it, and who may call it. The MLflow routes are in `mlflow_table.txt`.
 
 use super::platform::Caller;
 use crate::api::routing::Access::{
@@ -102,6 +102,13 @@ pub fn table(policy: &Value) -> Vec<Line> {
         ),
         ("GET", "/v1/pipelines", "", none(), Anyone(Viewer)),
         ("GET", "/v1/pipelines/{run}", "", none(), Tenant(Viewer)),
+        (
+            "GET",
+            "/v1/pipelines/{run}/cache",
+            "?key=k",
+            none(),
+            Tenant(Viewer),
+        ),
         ("POST", "/v1/pipelines/{run}/steps", "", step, OwnRun),
         (
             "GET",
@@ -347,6 +354,20 @@ pub fn table(policy: &Value) -> Vec<Line> {
         ),
         ("GET", "/v1/cluster", "", none(), Anyone(Viewer)),
         (
+            "GET",
+            "/v1/cluster/database",
+            "",
+            none(),
+            Anyone(PlatformAdmin),
+        ),
+        (
+            "GET",
+            "/v1/cluster/files",
+            "",
+            none(),
+            Anyone(PlatformAdmin),
+        ),
+        (
             "POST",
             "/v1/cluster/tokens",
             "",
@@ -510,9 +531,25 @@ pub fn table(policy: &Value) -> Vec<Line> {
             "/v1/tokens",
             "",
             json!({"user": "new", "tenant": "nlp", "role": "viewer"}),
-            Anyone(PlatformAdmin),
+            Tenant(Viewer),
         ),
-        ("DELETE", "/v1/tokens/{token}", "", none(), User),
+        ("GET", "/v1/tokens/{token}", "", none(), Owner),
+        ("POST", "/v1/tokens/{token}/renew", "", json!({}), Owner),
+        ("DELETE", "/v1/tokens/{token}", "", none(), Owner),
+        (
+            "DELETE",
+            "/v1/people/{user}/access",
+            "?tenant=nlp&dry_run=true",
+            none(),
+            Tenant(TenantAdmin),
+        ),
+        (
+            "PUT",
+            "/v1/tracking/{outside}/visibility",
+            "",
+            json!({"private": false}),
+            Owner,
+        ),
         ("GET", "/v1/tracking", "", none(), Anyone(Viewer)),
         ("GET", "/v1/tracking/{run}", "", none(), Tenant(Viewer)),
         (
@@ -529,13 +566,13 @@ pub fn table(policy: &Value) -> Vec<Line> {
             none(),
             Owner,
         ),
-        ("GET", "/v1/tracking/{outside}", "", none(), User),
+        ("GET", "/v1/tracking/{outside}", "", none(), Tenant(Viewer)),
         (
             "POST",
             "/v1/tracking/{outside}/journal",
             "?writer=w-0000000000000002",
             none(),
-            User,
+            Owner,
         ),
         ("GET", "/v1/models", "", none(), Anyone(Viewer)),
         ("GET", "/v1/models/{name}", "", none(), Anyone(Viewer)),

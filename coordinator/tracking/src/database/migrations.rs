@@ -38,6 +38,11 @@ const EXPERIMENTS: Step = (
     "experiments",
     include_str!("../../migrations/both/0009_experiments.sql"),
 );
+const VISIBILITY: Step = (
+    10,
+    "visibility",
+    include_str!("../../migrations/both/0010_visibility.sql"),
+);
 
 const SQLITE: &[Step] = &[
     (
@@ -61,6 +66,7 @@ const SQLITE: &[Step] = &[
     BOOKS_GAP,
     TENANTS_OF_RUNS,
     EXPERIMENTS,
+    VISIBILITY,
 ];
 
 /// It came with version 3.
@@ -76,6 +82,7 @@ const POSTGRES: &[Step] = &[
     BOOKS_GAP,
     TENANTS_OF_RUNS,
     EXPERIMENTS,
+    VISIBILITY,
 ];
 
 fn migrator(steps: &[Step]) -> Migrator {
@@ -90,6 +97,21 @@ fn migrator(steps: &[Step]) -> Migrator {
         )
     };
     Migrator::with_migrations(steps.iter().map(migration).collect())
+}
+
+/// The newest version of the schema.
+pub(crate) const SCHEMA_VERSION: i64 = SQLITE[SQLITE.len() - 1].0;
+
+/// All tables in the order of their creation, so each comes after those that it references.
+pub(crate) fn tables() -> impl Iterator<Item = &'static str> {
+    let lines = SQLITE.iter().flat_map(|step| step.2.lines());
+    lines.filter_map(|line| line.strip_prefix("CREATE TABLE ")?.split(' ').next())
+}
+
+/// Leaves out the steps after `version`.
+pub(super) fn up_to(version: i64, all: Migrator) -> Migrator {
+    let steps = all.iter().filter(|step| step.version <= version);
+    Migrator::with_migrations(steps.cloned().collect())
 }
 
 pub(super) fn sqlite() -> Migrator {

@@ -9,6 +9,7 @@
 //! | `bash` or `sh` | runs it; every command must succeed |
 //! | `console` | runs the lines that begin with `$ `; a command must fail exactly where the page shows an `error:`. The other lines must be printed in this order. Numbers and times may differ, and `...` stands for lines left out. A command that only reads (`platform ps`, `... show`) is repeated until it prints them |
 //! | `bash background` | runs it to the end of the page, as in a terminal of its own. Waits until a platform or coordinator started by it answers |
+//! | `bash administrator` | runs it as the platform's administrator, on one of the [`MEMBER_PAGES`] |
 //! | `bash needs=REASON` | does not run it ([`NEEDS`] has the reasons), and checks that `platform` has its commands and flags |
 //! | `python file=train.py`, `toml file=...` | writes the block to that file in the shell's folder |
 //! | `text`, `toml`, `python`, ... | does nothing; `text` may not show commands |
@@ -39,6 +40,17 @@ const NEEDS: &[&str] = &[
     "three-machines",
 ];
 
+/// Pages for users. Their blocks run with a member's token, those of other pages with the administrator's.
+const MEMBER_PAGES: &[&str] = &[
+    "README.md",
+    "docs/checkpoints.md",
+    "docs/distributed.md",
+    "docs/getting-started.md",
+    "docs/pipelines.md",
+    "docs/run.md",
+    "docs/serve.md",
+];
+
 /// The root of the repository.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -65,7 +77,10 @@ fn run(page: &str) -> Result<(), String> {
     if blocks.iter().all(|block| block.action == Action::Nothing) {
         return Ok(());
     }
-    let mut shell = Shell::start((page == "README.md").then(root));
+    let mut shell = Shell::start(
+        (page == "README.md").then(root),
+        MEMBER_PAGES.contains(&page),
+    );
     let starts_one =
         |text: &str| text.contains("platform up") || text.contains("platform coordinator");
     if !blocks.iter().filter_map(Block::text).any(starts_one) {

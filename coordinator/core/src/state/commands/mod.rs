@@ -4,6 +4,7 @@
 //! To add one, write it beside its like, and name it in `commands!` below with its action in the audit. Its name and fields
 //! are stored in the log, so neither may change, and a new field needs a default.
 
+mod access;
 mod arrays;
 mod cluster;
 mod deployments;
@@ -23,7 +24,9 @@ mod sign_on;
 mod starts;
 mod support;
 mod tenants;
+mod tracking;
 
+pub use access::*;
 pub use arrays::*;
 pub use cluster::*;
 pub use deployments::*;
@@ -43,6 +46,7 @@ pub use sign_on::*;
 pub use starts::*;
 pub use support::*;
 pub use tenants::*;
+pub use tracking::*;
 
 use super::{Event, Outcome, State};
 use crate::model::{ModelName, Role, TenantName, UserName, WorkloadSpec};
@@ -103,8 +107,9 @@ macro_rules! commands {
 
             /// Name in the audit.
             #[allow(unreachable_patterns, reason = "the first arms tell more than the list does")]
-            pub fn action(&self) -> &'static str {
+            pub fn action(&self) -> &str {
                 match self {
+                    Self::AuditChange(command) => &command.action,
                     Self::ChangeSupport(command) => command.action(),
                     Self::SetException(SetException { reason: None, .. }) => "tenant.disallow",
                     Self::ChangeSchedule(command) => command.action(),
@@ -171,6 +176,8 @@ commands! {
     RemoveSecret(RemoveSecret) = "secret.remove",
     CreateToken(CreateToken) = "token.create",
     RevokeToken(RevokeToken) = "token.revoke",
+    RenewToken(RenewToken) = "token.renew",
+    RevokeAccess(RevokeAccess) = "people.revoke-access",
     AcceptInvitation(AcceptInvitation) = "invitation.accept",
     NoteLogin(NoteLogin) = "user.login",
     NoteTokenUses(NoteTokenUses) = "token.use",
@@ -206,6 +213,7 @@ commands! {
     RemovePerson(RemovePerson) = "people.remove",
     AddNote(AddNote) = "adoption.note",
     RemoveNote(RemoveNote) = "adoption.remove-note",
+    AuditChange(AuditChange) = "tracking.change",
     AcknowledgeOutbox(AcknowledgeOutbox) = "outbox.acknowledge",
 }
 

@@ -209,6 +209,7 @@ impl Applied for CreateToken {
     fn feature_level(&self) -> u32 {
         let is_newer = self.token.role == Role::Gateway || self.token.created_by.is_some();
         match self.token.role {
+            _ if self.token.grantor.is_some() => platform_spec::INTEGRITY_LEVEL,
             Role::Invitation => INVITATIONS_LEVEL,
             _ if is_newer => DEPLOYMENTS_LEVEL,
             _ => 1,

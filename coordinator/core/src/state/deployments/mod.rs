@@ -4,12 +4,12 @@
 //! agrees to it agrees to just that, and a replica that starts a month later starts with the same.
 
 mod rollout;
+mod spread;
 
 use super::{Event, Outcome, State};
 use crate::model::{
     Approval, Consent, DeployRequest, Deployment, FallenAccuracy, Goal, ModelName, Release,
-    ReleasePhase, ReleaseStep, Role, TenantName, Token, UserName, may_be_one, names_tenant,
-    tenant_of,
+    ReleasePhase, ReleaseStep, Role, TenantName, UserName, may_be_one, names_tenant, tenant_of,
 };
 use crate::policy::serving::{self, AdmittedRelease};
 use crate::policy::{Refusal, RefusalKind};
@@ -175,11 +175,7 @@ impl State {
         actor: &str,
     ) -> Outcome {
         let time_us = self.time_us;
-        let shown: Option<Token> = self
-            .tokens
-            .values()
-            .find(|known| known.id == token)
-            .cloned();
+        let makers = self.token(token).ok().map(|token| self.makers_of(token));
         // A person who signs on may have changed tenant since they asked, and their name alone identifies them.
         let has_account = self.account(&said.by).is_ok();
         let release = self.release_mut(model, version)?;
@@ -219,10 +215,8 @@ impl State {
             )));
         }
         // Whoever asked, by whatever token, and whoever holds one that they made.
-        let is_theirs = shown.as_ref().is_none_or(|token| {
-            let maker = token.created_by.as_deref();
-            maker.is_some_and(|maker| may_be_one(maker, &asker))
-        });
+        let is_theirs =
+            makers.is_none_or(|makers| makers.iter().any(|maker| may_be_one(maker, &asker)));
         let is_the_asker = if names_tenant(actor) && !has_account {
             may_be_one(actor, &asker)
         } else {

@@ -24,6 +24,7 @@ pub fn request(version: u64) -> DeployRequest {
         score: Some(Score {
             metric: "accuracy".to_owned(),
             value: 0.9,
+            flaw: None,
         }),
         goal: Goal::Production,
         pool: None,
@@ -520,10 +521,23 @@ fn each_guardrail_refuses_with_what_is_allowed() {
                 score: Some(Score {
                     metric: "accuracy".to_owned(),
                     value: 0.6,
+                    flaw: None,
                 }),
                 ..request(1)
             },
             "has accuracy 0.6, and needs accuracy>=0.75",
+        ),
+        (
+            "a high accuracy that is misleading",
+            DeployRequest {
+                score: Some(Score {
+                    metric: "test_accuracy".to_owned(),
+                    value: 0.98,
+                    flaw: Some("misses every row of a class".to_owned()),
+                }),
+                ..request(1)
+            },
+            "v1 misses every row of a class",
         ),
         (
             "a model of which nothing is known",
@@ -539,6 +553,7 @@ fn each_guardrail_refuses_with_what_is_allowed() {
                 score: Some(Score {
                     metric: "accuracy".to_owned(),
                     value: f64::NAN,
+                    flaw: None,
                 }),
                 ..request(1)
             },
@@ -599,6 +614,7 @@ pub fn token(world: &mut World, id: &str, user: &str, maker: &str) {
             expires_us: None,
             revoked: false,
             created_by: Some(format!("user:{maker}")),
+            grantor: None,
         },
     }));
 }
@@ -622,6 +638,19 @@ fn a_second_person_is_neither_who_asked_nor_anybody_by_a_token_of_theirs() {
     token(&mut world, "of-ana", "ana", "root");
     token(&mut world, "of-bob", "bob", "root");
     token(&mut world, "puppet", "bob", "ana");
+    let mut minted = world.state.tokens()["puppet"].clone();
+    minted.id = "minted".to_owned();
+    minted.created_by = Some("user:bob".to_owned());
+    minted.grantor = Some(Box::new(coordinator_core::model::Grantor {
+        user: minted.user.clone(),
+        tenant: minted.tenant.clone(),
+        role: minted.role,
+        parent: None,
+    }));
+    world.accept(Command::CreateToken(commands::CreateToken {
+        hash: minted.id.clone(),
+        token: minted,
+    }));
     let thin = || {
         let mut asked = request(1);
         asked.overrides.replicas = Some(1);
@@ -634,6 +663,7 @@ fn a_second_person_is_neither_who_asked_nor_anybody_by_a_token_of_theirs() {
         ("ana", "of-ana"),
         ("ana", "of-bob"),
         ("bob", "puppet"),
+        ("bob", "minted"),
         ("bob", "unknown"),
     ] {
         let refusal = world.refuse(consent(&world, user, by, true));

@@ -56,6 +56,7 @@ fn world() -> World {
             expires_us: None,
             revoked: false,
             created_by: None,
+            grantor: None,
         };
         world.accept(Command::CreateToken(CreateToken { hash, token }));
         let owner = ChannelOwner::User(user(name), tenant_name(tenant));

@@ -23,6 +23,7 @@ fn give_token(world: &mut World, name: &str, expires_us: Option<u64>) {
         expires_us,
         revoked: false,
         created_by: None,
+        grantor: None,
     };
     let hash = blake3::hash(name.as_bytes()).to_hex().to_string();
     world.accept(Command::CreateToken(CreateToken { hash, token }));
@@ -137,6 +138,33 @@ fn missed_times_are_skipped_or_run_once_or_all_run() {
         }
         assert_eq!(runs.len(), starts, "{missed:?} {is_punctual}");
         assert_eq!(nightly(&world).history.len(), 3 + usize::from(is_punctual));
+    }
+}
+
+#[test]
+fn times_that_come_due_during_a_catch_up_run_too() {
+    for overlap in [Overlap::Refuse, Overlap::Queue, Overlap::Replace] {
+        let mut world = world(|triggers| {
+            triggers.cron.as_mut().unwrap().missed = Missed::All;
+            triggers.overlap = overlap;
+        });
+        world.accept(Command::AdoptRules(
+            coordinator_core::state::commands::AdoptRules {
+                level: platform_spec::INTEGRITY_LEVEL,
+            },
+        ));
+        pass(&mut world, 2, false);
+        let mut finished = 0;
+        while let Some(run) = start(&mut world) {
+            // During the last missed time, and during the time that this delays.
+            if [1, 2].contains(&finished) {
+                pass(&mut world, 0, true);
+                assert_eq!(start(&mut world), Some(run), "{overlap:?}");
+            }
+            finish(&mut world, run, SUCCESS);
+            finished += 1;
+        }
+        assert_eq!(finished, 4, "{overlap:?}");
     }
 }
 

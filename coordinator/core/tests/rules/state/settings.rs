@@ -164,6 +164,7 @@ fn tokens_are_added_once_and_withdrawn_for_good() {
         expires_us: None,
         revoked: false,
         created_by: None,
+        grantor: None,
     };
     let create = |hash: &str, token: &Token| {
         Command::CreateToken(commands::CreateToken {
@@ -218,6 +219,7 @@ fn an_invitation_gives_newcomers_tokens_of_their_own_until_it_ends() {
         expires_us,
         revoked: false,
         created_by: Some("user:eve@default".to_owned()),
+        grantor: None,
     };
     let end_us = world.now_us + 1_000_000_000;
     world.accept(Command::CreateToken(commands::CreateToken {

@@ -103,6 +103,7 @@ fn token(id: &str, name: &str, tenant: &str, role: Role) -> Token {
         expires_us: Some(365 * DAY_US),
         revoked: false,
         created_by: Some("user:ana@nlp".to_owned()),
+        grantor: None,
     }
 }
 
@@ -300,4 +301,68 @@ fn logins_do_not_grow_the_state_without_bound() {
     assert_eq!(rights(&world, "10"), "ana nlp member");
     assert_eq!(world.state.last_use_us("9"), None);
     assert_eq!(world.state.last_use_us("59"), Some(world.now_us));
+}
+
+/// A member's token that ana has delegated.
+fn delegate(id: &str, name: &str) -> Command {
+    let mut token = token(id, name, "nlp", Role::Member);
+    token.grantor = Some(Box::new(Grantor {
+        user: user("ana"),
+        tenant: tenant_name("nlp"),
+        role: Role::Member,
+        parent: None,
+    }));
+    Command::CreateToken(CreateToken {
+        hash: id.to_owned(),
+        token,
+    })
+}
+
+fn is_valid(world: &World, id: &str) -> bool {
+    world
+        .state
+        .is_valid(&world.state.tokens()[id], world.now_us)
+}
+
+fn revoke(id: &str) -> Command {
+    Command::RevokeToken(RevokeToken { id: id.to_owned() })
+}
+
+#[test]
+fn a_delegated_token_survives_a_logout_and_ends_with_a_change_of_tenant() {
+    let mut world = world();
+    world.accept(Command::AdoptRules(AdoptRules {
+        level: INTEGRITY_LEVEL,
+    }));
+    world.accept(sign_on("session", "s-1", "ana", &["nlp"]));
+    world.accept(delegate("service", "shop"));
+    world.accept(revoke("session"));
+    assert!(is_valid(&world, "service"));
+    for group in ["vision", "nlp"] {
+        world.accept(renew_ana(&world, &[group]));
+        assert!(!is_valid(&world, "service"));
+    }
+}
+
+#[test]
+fn delegated_tokens_and_invitations_are_suspended_while_their_grantor_has_expired() {
+    let mut world = world();
+    let renew = |expires_us| {
+        Command::RenewToken(RenewToken {
+            id: "own".to_owned(),
+            expires_us,
+        })
+    };
+    world.accept(create("own", "ana", "nlp", Role::TenantAdmin));
+    // As earlier releases stored it: without a grantor.
+    world.accept(create("link", "invitation", "nlp", Role::Invitation));
+    world.accept(delegate("script", "ana"));
+    world.accept(renew(DAY_US));
+    world.now_us = 2 * DAY_US;
+    assert!(!is_valid(&world, "script") && !is_valid(&world, "link"));
+    assert_eq!(anas_role(&world, "nlp"), None);
+    world.accept(renew(3 * DAY_US));
+    assert!(is_valid(&world, "script") && is_valid(&world, "link"));
+    world.accept(revoke("own"));
+    assert!(world.refuse(renew(4 * DAY_US)).message.contains("revoked"));
 }

@@ -86,6 +86,9 @@ fn action(marks: &str, text: String, reasons: &[&str]) -> Result<Action, String>
                 .to_owned(),
         ),
         ("bash" | "sh", "") => Ok(Action::Run(text)),
+        ("bash" | "sh", "administrator") => {
+            Ok(Action::Run(format!("(\nunset PLATFORM_TOKEN\n{text})\n")))
+        }
         ("bash" | "sh", "background") => Ok(Action::Background(text)),
         ("console", "") => exchanges(&text).map(Action::Talk),
         _ if is_shell => {

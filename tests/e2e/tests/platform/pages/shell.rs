@@ -43,11 +43,13 @@ pub struct Shell {
     /// The free port that stands for a port of the page.
     ports: BTreeMap<u16, u16>,
     steps: usize,
+    /// Whether to switch to a member's token once the platform is up.
+    as_member: bool,
 }
 
 impl Shell {
     /// In an empty folder, or in a copy of this checkout.
-    pub fn start(checkout: Option<PathBuf>) -> Shell {
+    pub fn start(checkout: Option<PathBuf>, as_member: bool) -> Shell {
         let folder = tempfile::Builder::new().prefix("platform-pages-").tempdir();
         let folder = folder.unwrap_or_else(|error| panic!("no temporary folder: {error}"));
         let at = |name: &str| folder.path().join(name);
@@ -93,6 +95,7 @@ impl Shell {
             codes,
             ports,
             steps: 0,
+            as_member,
         }
     }
 
@@ -109,6 +112,9 @@ impl Shell {
                 self.step(text, "&");
                 let starts = |process: &str| text.contains(&format!("platform {process}"));
                 match (starts("up"), starts("coordinator")) {
+                    (true, _) if self.as_member => self
+                        .talk(&has_node())
+                        .and_then(|()| self.talk(&become_member())),
                     (true, _) => self.talk(&has_node()),
                     (_, true) => self.talk(&answers()),
                     _ => Ok(()),
@@ -204,6 +210,17 @@ fn has_node() -> Exchange {
     Exchange {
         command: "platform nodes list | grep --only-matching ' ready '".to_owned(),
         shown: vec!["ready".to_owned()],
+    }
+}
+
+/// Gives the shell a member's token, and checks that commands use it.
+fn become_member() -> Exchange {
+    let create = "platform tokens create --user ada --role member --quiet";
+    Exchange {
+        command: format!(
+            "export PLATFORM_TOKEN=$({create}); platform whoami | grep --only-matching member"
+        ),
+        shown: vec!["member".to_owned()],
     }
 }
 
