@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from typing import Any, Optional, Union
 
     from ._registered import ModelVersion
-    from .server.answering import Answering
+    from .server.model import Model
 
 # Numbers, text and graphs of known operators: nothing in them is run when they are loaded.
 _INERT_FORMATS = {"ubj", "json", "text", "onnx"}
@@ -39,23 +39,27 @@ _OLD_SECONDS = 24 * 3600
 class LoadedModel:
     """A registered model in memory. `predict` answers as the deployed one does; `model` is the framework's own object."""
 
-    def __init__(self, name: str, version: int, manifest: dict[str, Any], answering: Answering) -> None:
+    def __init__(self, name: str, version: int, manifest: dict[str, Any], model: Model) -> None:
+        from .server.local import LocalModel
+
         self.name = name
         self.version = version
         self.framework: str = str(manifest.get("framework") or "")
         self.signature: Optional[dict[str, Any]] = manifest.get("signature")
-        self.model: Any = answering.model
-        self._answering = answering
+        self.model: Any = model.answering.model
+        self._local = LocalModel(name, model)
 
     def predict(self, inputs: Any) -> Any:
-        """What the model answers to these inputs: a DataFrame, an array, or whatever it was trained with."""
-        return self._answering.predict(inputs)
+        """Predictions for a DataFrame, an array or a list of rows.
+
+        The signature applies as it does at the URL: columns are matched by name and converted to their training types.
+        Input that does not fit raises a `PlatformError` that is also a `ValueError`.
+        """
+        return self._local.predict(inputs)
 
     def predict_proba(self, inputs: Any) -> Any:
-        """The share of each class, of a classifier that tells it."""
-        if self._answering.probabilities is None:
-            raise PlatformError(f"{self.name} tells no probabilities; predict answers")
-        return self._answering.probabilities(inputs)
+        """A classifier's probability of each class, for the same inputs as `predict`."""
+        return self._local.predict_proba(inputs)
 
     def __repr__(self) -> str:
         return f"LoadedModel({self.name!r}, version={self.version}, framework={self.framework!r})"
@@ -91,7 +95,7 @@ def _load(name: str, version: int, manifest: dict[str, Any], folder: str) -> Loa
 
     try:
         with _borrowed.code_of(manifest, folder):
-            return LoadedModel(name, version, manifest, loading.answering_of(manifest, folder))
+            return LoadedModel(name, version, manifest, loading.model_of(manifest, folder))
     except PlatformError as error:
         missing = error.__cause__
         if not isinstance(missing, ImportError):

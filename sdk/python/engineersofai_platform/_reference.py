@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import math
 import random
-from bisect import bisect_left
+import re
+import zlib
+from bisect import bisect_left, bisect_right
 from collections import Counter
 
 from ._errors import PlatformError, say
@@ -31,6 +33,10 @@ SAMPLE_VALUES = 1000
 # As many as numbers have bins. More would need more rows each minute to tell a change from chance.
 MOST_CATEGORIES = 10
 CATEGORY_CHARACTERS = 100
+# Categories that are not listed are counted in this many hash buckets.
+BUCKETS = 10
+# Dates, months and durations. New ones appear every day, which is not drift.
+_TIME = re.compile(r"(\d{1,4}[-/.]\d\d?[-/.]\d{1,4}|(19|20)\d\d(-\d\d|[01]\d[0-3]\d)|-?\d+ days)([ T].*)?")
 
 ALLOWED = f"a DataFrame, an array of one or two dimensions or a list of rows, with at least {LEAST_ROWS} rows"
 
@@ -53,7 +59,9 @@ def profile(reference: Any, answers: Any = None, *, example: Any = None) -> dict
         ) from error
     unwatched = [one["name"] for one in described["inputs"] if not is_watched(one)]
     if unwatched:
-        say(f"not watched, because hardly a value occurs twice: {', '.join(name or 'the input' for name in unwatched)}")
+        say(
+            f"not watched, because they hold dates or mostly unique values: {', '.join(name or 'the input' for name in unwatched)}"
+        )
     return described
 
 
@@ -146,12 +154,16 @@ def _described(value: Any, names: list[str], what: str) -> list[dict[str, Any]]:
     if _is_table(value):
         by_name = {str(name): name for name in value.columns}
         columns = [taken[by_name[name]] for name in names]
-        return [column(name, plain(one.to_list())) for name, one in zip(names, columns)]
+        return [column(name, [_cell(cell) for cell in one.to_list()]) for name, one in zip(names, columns)]
     if len(getattr(taken, "shape", ())) == 2:
         taken = taken[:, :MOST_COLUMNS]
     # Sparse matrices list nothing by themselves.
     rows = plain(taken.toarray() if hasattr(taken, "toarray") else taken)
     return [column(name, [value_of(row, name, place) for row in rows]) for place, name in enumerate(names)]
+
+
+def _cell(value: Any) -> Any:
+    return plain(float(value) if type(value).__name__ == "Decimal" else value)
 
 
 def value_of(row: Any, name: str, place: int) -> Any:
@@ -165,7 +177,9 @@ def value_of(row: Any, name: str, place: int) -> Any:
 
 def is_watched(described: dict[str, Any]) -> bool:
     """Whether a column can be seen to move: names and free text differ in each row, as they always did."""
-    return described["kind"] == "number" or bool(described["values"]) or described["shares"][-1] > 0
+    return (
+        described["kind"] == "number" or bool(described["values"]) or "tail" in described or described["shares"][-1] > 0
+    )
 
 
 def column(name: str, values: list[Any]) -> dict[str, Any]:
@@ -181,22 +195,66 @@ def column(name: str, values: list[Any]) -> dict[str, Any]:
         described.update(kind="number", edges=_edges(numbers))
         described["sample"] = sorted(random.Random(0).sample(numbers, min(len(numbers), SAMPLE_VALUES)))
     else:
-        common = Counter(map(category_of, present)).most_common(MOST_CATEGORIES)
+        frequencies = Counter(category_of(value) or "" for value in present)
+        common = frequencies.most_common(MOST_CATEGORIES)
         # What few rows share says who somebody is, and not how people are.
         kept = [text for text, times in common if times > 1 and times * 100 >= len(values)]
         described.update(kind="category", values=kept)
+        tail = _tail({text: times for text, times in frequencies.items() if text not in kept})
+        if tail is not None:
+            described["tail"] = tail
+            tail["counts"] = tail_counts(described, values)
     counts = counted(described, values)
     described["shares"] = [round(count / len(values), 6) for count in counts]
     return described
+
+
+def _tail(frequencies: dict[str, int]) -> Optional[dict[str, Any]]:
+    """How to watch the categories that are too rare to list; None for ids, free text and dates."""
+    rows = sum(frequencies.values())
+    if 2 * sum(times for text, times in frequencies.items() if times == 1 or _TIME.fullmatch(text)) >= rows:
+        return None
+    # A new category is a sign of drift only if the reference has nearly all of them.
+    if 20 * sum(times for times in frequencies.values() if times <= 2) > rows:
+        return {}
+    return {"known": sorted({_checksum(text) for text, times in frequencies.items() if times > 1})}
+
+
+def _checksum(text: str) -> int:
+    """16 bits, too few to recover a name from. JSON writers differ on `1` and `1.0`."""
+    return zlib.crc32(text.removesuffix(".0").encode(errors="replace")) & 0xFFFF
+
+
+def tail_counts(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
+    """Counts unlisted categories by hash bucket. The last two bins are new categories, and listed or missing ones."""
+    listed, known = set(described["values"]), set(described["tail"].get("known", ()))
+    counts = [0] * (BUCKETS + 2)
+    for text in map(category_of, values):
+        if text is None or text in listed:
+            counts[-1] += 1
+        else:
+            checksum = _checksum(text)
+            counts[-2 if known and checksum not in known else checksum % BUCKETS] += 1
+    return counts
 
 
 def _edges(numbers: list[float]) -> list[float]:
     """The deciles. A value that several of them share, such as 0, has a bin of its own."""
     if not numbers:
         return []
-    deciles = Counter(numbers[math.ceil(len(numbers) * part / 10) - 1] for part in range(1, 10))
-    below = [math.nextafter(value, -math.inf) for value, times in deciles.items() if times > 1]
-    return sorted({*deciles, *below})
+    # No edge may separate values that differ only by rounding.
+    error = rounding_error(numbers)
+    exact = (numbers[math.ceil(len(numbers) * part / 10) - 1] for part in range(1, 10))
+    deciles = Counter(numbers[bisect_right(numbers, value + error) - 1] for value in exact)
+    shared = [numbers[bisect_left(numbers, value - error)] for value, times in deciles.items() if times > 1]
+    return sorted({*deciles, *(math.nextafter(value, -math.inf) for value in shared)})
+
+
+def rounding_error(numbers: list[float]) -> float:
+    """The noise that float32 arithmetic leaves in these sorted numbers, even in those near zero."""
+    if all(float(number).is_integer() for number in numbers):
+        return 0.0
+    return 1e-6 * (numbers[len(numbers) * 9 // 10] - numbers[len(numbers) // 10])
 
 
 def number_of(value: Any) -> Optional[float]:

@@ -16,6 +16,8 @@ SAMPLE_ROWS = 5
 MOST_CATEGORIES = 1000
 # Values that are looked at to learn what a column of Python objects holds, and items of a list.
 MOST_VALUES = 1000
+# Key in a DataFrame's `attrs` for the CSV format of each column; see `tables.Table.example`.
+FORMATS = "platform.formats"
 
 # Polars' names of types, as the pandas types that a served model is given.
 _POLARS = {
@@ -37,7 +39,12 @@ def describe(value: Any) -> dict[str, Any]:
     if _is_stream(value):
         value = list(value)
     if is_table(value):
-        return {"kind": "table", "columns": [_column(name, value[name]) for name in value.columns]}
+        columns = [_column(name, value[name]) for name in value.columns]
+        formats = getattr(value, "attrs", {}).get(FORMATS, {})
+        for column in columns:
+            if column["name"] in formats:
+                column["format"] = formats[column["name"]]
+        return {"kind": "table", "columns": columns}
     if hasattr(value, "dtype") and hasattr(value, "shape"):
         shape = [int(size) if size is not None else -1 for size in value.shape]
         if shape:
@@ -98,6 +105,8 @@ def _column(name: Any, values: Any) -> dict[str, Any]:
     # A model knows a category by its place among all of them.
     if categories is not None and len(categories) <= MOST_CATEGORIES:
         column["categories"] = plain(categories)
+        if dtype.ordered:
+            column["ordered"] = True
     elif column["dtype"] == "object":
         column.update(objects(values[:MOST_VALUES]))
     return column

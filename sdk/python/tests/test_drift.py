@@ -192,7 +192,7 @@ def test_a_look_that_is_under_way_when_the_server_stops_is_told(incomes, script)
         f"""
         import json, os, threading
         from prometheus_client import CollectorRegistry
-        from engineersofai_platform.server import drift, watch, watch
+        from engineersofai_platform.server import drift, inputs, watch
 
         looks, closes, compare = threading.Event(), threading.Event(), drift.compare
 
@@ -209,7 +209,7 @@ def test_a_look_that_is_under_way_when_the_server_stops_is_told(incomes, script)
         drift.compare = compare_once_it_closes
         reference = json.load(open({str(incomes / "reference.json")!r}))
         recording = watch.Recording()
-        watched = Closing(reference, 0.01, CollectorRegistry(), recording)
+        watched = Closing(reference, inputs.Inputs(None), 0.01, CollectorRegistry(), recording)
         watched.see([[50.0, 50.0]] * 300, [True] * 300)
         looks.wait()
         watched.close()

@@ -6,9 +6,11 @@ One process serves them all, because most of the time of a small model is that o
 from __future__ import annotations
 
 import base64
+import contextlib
 import http.client
 import io
 import json
+import random
 import socket
 import threading
 import time
@@ -18,10 +20,11 @@ import numpy
 import pandas
 import pytest
 import uvicorn
+from agreement import alike, assert_load_model_agrees
 from conftest import needing
 from serving import registered
 
-from engineersofai_platform import _signature, model
+from engineersofai_platform import _loading, _signature, model
 from engineersofai_platform.server import loading, questions
 from engineersofai_platform.server.application import Serving, application
 
@@ -45,6 +48,7 @@ class Url:
     """A model that is served at a URL of this process."""
 
     def __init__(self, folder, model=None):
+        self.folder = str(folder)
         self.serving = Serving(concurrency=1, largest_body_bytes=1 << 24, drift_seconds=0)
         self.serving.serve(model or loading.load(str(folder)))
         self.socket = socket.socket()
@@ -66,6 +70,10 @@ class Url:
         connection.close()
         return answer.status, told
 
+    def loaded(self):
+        """The same files, as `load_model` loads them after the download."""
+        return _loading._load(NAME, 1, loading.manifest_of(self.folder), self.folder)
+
     def close(self):
         self.server.should_exit = True
         self.thread.join()
@@ -82,17 +90,6 @@ def serve(tmp_path):
     yield start
     for url in served:
         url.close()
-
-
-def alike(given, wanted):
-    """Equal, but for the last digits of numbers."""
-    if isinstance(wanted, list):
-        return isinstance(given, list) and len(given) == len(wanted) and all(map(alike, given, wanted))
-    if isinstance(wanted, dict):
-        return isinstance(given, dict) and set(given) == set(wanted) and all(alike(given[k], wanted[k]) for k in wanted)
-    if isinstance(wanted, float) and not isinstance(given, (str, bool)) and given is not None:
-        return given == pytest.approx(wanted, rel=1e-4, abs=1e-6)
-    return type(given) is type(wanted) and given == wanted
 
 
 PEOPLE = pandas.DataFrame(
@@ -716,6 +713,7 @@ def test_a_url_answers_what_the_model_answers(serve, name):
     assert status == 200, answer
     wanted = _signature.plain(wanted)
     assert alike(answer["predictions"], wanted), f"{answer['predictions']} instead of {wanted}"
+    assert_load_model_agrees(url, rows, random.Random(name))
     # What it shows as an example is answered as well.
     status, told = url.ask(b"", "/example")
     assert status == 200, told
@@ -762,3 +760,20 @@ def read(value):
         return json.loads(value) if isinstance(value, str) else value
     except ValueError:
         return value
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("framework", ["lightgbm", pytest.param("mlflow", marks=pytest.mark.system)])
+def test_load_model_agrees_for_imported_files_without_a_signature(tmp_path, framework):
+    trained, rows, _ = lightgbm_booster() if framework == "lightgbm" else sklearn_classifier()
+    if framework == "lightgbm":
+        trained.save_model(tmp_path / "saved")
+    else:
+        import mlflow.sklearn
+
+        options = {"input_example": NUMBERS[:2], "pip_requirements": [], "serialization_format": "cloudpickle"}
+        mlflow.sklearn.save_model(trained, str(tmp_path / "saved"), **options)
+    manifest = {"framework": framework, "format": "files" if framework == "lightgbm" else "mlflow", "path": "saved"}
+    (tmp_path / "manifest.json").write_text(json.dumps(manifest))
+    with contextlib.closing(Url(tmp_path)) as url:
+        assert_load_model_agrees(url, rows, random.Random(0))

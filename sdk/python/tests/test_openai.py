@@ -19,6 +19,7 @@ from engineersofai_platform.server import language, openai
 from engineersofai_platform.server.answering import Answering
 from engineersofai_platform.server.model import Model
 from engineersofai_platform.server.texts import Text
+from engineersofai_platform.server.truncation import TokenLimit
 
 TEXTS = {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}
 
@@ -80,7 +81,7 @@ def url(monkeypatch):
         return numpy.array([[len(text), 0.5] for text in texts])
 
     answering = Answering(embed, proposals=[(TEXTS, ["a"])], embed=embed, language=Says("schöne neue Welt"))
-    answering.count_tokens = lambda texts: sum(map(len, texts))
+    answering.token_limit = TokenLimit(Letters(), 64)
     made = Url(None, Model({}, answering, None))
     yield made
     made.close()
@@ -93,6 +94,28 @@ def test_embeddings_are_what_the_model_gives(url):
     assert told["usage"] == {"prompt_tokens": 4, "total_tokens": 4}
     _, told = url.ask({"input": "abc", "encoding_format": "base64"}, "/v1/embeddings")
     assert struct.unpack("<2f", base64.b64decode(told["data"][0]["embedding"])) == (3.0, 0.5)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("name", ["sentence_embeddings", "transformers_classes", "transformers_names_in_texts"])
+def test_truncation_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
+    monkeypatch.setattr("engineersofai_platform._errors._said", set())
+    model, _, _, *options = KINDS[name][1]()
+    url = serve(model, **(options[0] if options else {}))
+    fits, long = "good " * 62, "good " * 62 + "bad"
+    message = "text 2 has 65 tokens, but the model's maximum context length is 64 tokens"
+    assert "warnings" not in url.ask([fits])[1]
+    assert message in url.ask([fits, long])[1]["warnings"][0]
+    url.loaded().predict([fits, long])
+    assert message in capsys.readouterr().err
+    if name == "transformers_classes":
+        assert "did you mean 'likes'" in url.ask({"rows": ["a"], "labels": ["lieks"]}, "/labels")[1]["error"]
+    if name == "sentence_embeddings":
+        status, response = url.ask({"input": [fits, long]}, "/v1/embeddings")
+        assert status == 400 and message in response["error"]["message"]
+        _, response = url.ask({"input": [fits, long], "truncate_prompt_tokens": -1}, "/v1/embeddings")
+        assert response["usage"]["total_tokens"] == 128
+        assert response["data"][0]["embedding"] == pytest.approx(response["data"][1]["embedding"], abs=1e-5)
 
 
 @pytest.mark.parametrize(

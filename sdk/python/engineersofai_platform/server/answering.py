@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
     from .._learned import Proposal
     from .language import Language
+    from .truncation import TokenLimit
 
     Predict = Callable[[Any], Any]
 
@@ -29,7 +30,8 @@ class Answering:
         widen: Optional[Callable[[int], None]] = None,
         probabilities: Optional[Predict] = None,
         embed: Optional[Predict] = None,
-        count_tokens: Optional[Callable[[list[str]], int]] = None,
+        token_limit: Optional[TokenLimit] = None,
+        classes: Any = None,
         language: Optional[Language] = None,
         hint: Optional[str] = None,
         judges_input: bool = False,
@@ -48,7 +50,10 @@ class Answering:
         self.probabilities = probabilities
         # Texts to vectors, of models that are made for it.
         self.embed = embed
-        self.count_tokens = count_tokens
+        # Set for models that truncate long texts.
+        self.token_limit = token_limit
+        # The classes of a classifier whose `model` has no `classes_`.
+        self.classes = classes
         # What writes text on, token by token.
         self.language = language
         # A `ValueError` of its is about the input: a category that it was not fitted with, or a missing value.

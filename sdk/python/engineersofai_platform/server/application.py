@@ -17,7 +17,7 @@ from starlette.routing import Route
 
 from .._signature import plain
 from .._version import __version__
-from . import inputs, labels, openai, tensors
+from . import csv_rows, inputs, labels, openai, tensors
 from .bodies import TooLarge, UnknownEncoding, parsed, unpacked
 from .calls import Calls, Left
 from .inputs import Refused
@@ -82,7 +82,7 @@ class Serving:
         """Serves a model from now on, once it has answered what it is known to take."""
         model.try_out()
         if model.reference is not None and self.drift_seconds > 0:
-            self.watch = Watch(model.reference, self.drift_seconds, self.registry, self.recording)
+            self.watch = Watch(model.reference, model.taken, self.drift_seconds, self.registry, self.recording)
         self.calls = Calls(model, self.concurrency)
         self.model = model
 
@@ -176,6 +176,17 @@ class Asked:
         self.finish = finish
         self.outputs = outputs
 
+    def with_notes(self, notes: list[str]) -> Asked:
+        """The same request, whose response also says how its CSV was read."""
+        return Asked(self.rows, lambda answers: {**self.finish(answers), "notes": notes}, self.outputs)
+
+
+def _csv(request: Request, model: Model, content: bytes, label: Optional[str] = None) -> Optional[csv_rows.CsvRows]:
+    """The rows of a CSV request; None for any other."""
+    if not csv_rows.is_csv(request.headers.get("content-type", "")):
+        return None
+    return csv_rows.read(content, model.inputs, request.query_params.getlist("input_column"), label)
+
 
 def application(serving: Serving) -> ASGIApp:
     """Every route."""
@@ -238,7 +249,9 @@ def application(serving: Serving) -> ASGIApp:
                     found = [one for one in found if one["name"] in asked.outputs]
                 if serving.watch is not None and PREDICTIONS in answers:
                     serving.watch.see(asked.rows, answers[PREDICTIONS])
-                told = {"model_name": model.name, "model_version": model.version, "outputs": found}
+                told: dict[str, Any] = {"model_name": model.name, "model_version": model.version, "outputs": found}
+                if warnings := model.warnings(asked.rows):
+                    told["parameters"] = {"warning": "; ".join(warnings)}
                 if asked.id is not None:
                     told = {"id": asked.id, **told}
                 return tensors.packed(told, asked.outputs, asked.is_binary)
@@ -257,6 +270,8 @@ def application(serving: Serving) -> ASGIApp:
                 serving.watch.see(rows, told[PREDICTIONS])
             if PROBABILITIES in told:
                 told["classes"] = model.classes
+            if warnings := model.warnings(rows):
+                told["warnings"] = warnings
             return {**told, "model": model.name, "version": model.version}
 
         return Asked(rows, finish, outputs)
@@ -268,7 +283,9 @@ def application(serving: Serving) -> ASGIApp:
                 if model.answering.probabilities is None:
                     raise Refused(f"{model.name} tells no probabilities; ask without ?{PROBABILITIES}")
                 outputs = (PREDICTIONS, PROBABILITIES)
-            return predicted(model, inputs.rows_of(parsed(content)), True, outputs)
+            if table := _csv(request, model, content):
+                return predicted(model, table.rows, True, outputs).with_notes(table.notes)
+            return predicted(model, inputs.rows_of(parsed(content), model.taken), True, outputs)
 
         return JSONResponse(await serving.answer(request, read))
 
@@ -283,15 +300,18 @@ def application(serving: Serving) -> ASGIApp:
 
     async def labelled(request: Request) -> Response:
         def read(model: Model, content: Any) -> Asked:
-            body, true = labels.split(parsed(content))
-            rows = inputs.rows_of(body)
-            labels.check(true, len(rows), model.classes)
+            table = _csv(request, model, content, request.query_params.get("label_column", ""))
+            body, true = (table.rows, table.labels) if table else labels.split(parsed(content))
+            rows = inputs.rows_of(body, model.taken)
+            new_classes = request.query_params.getlist("new_class")
+            classes = labels.known_classes(model.classes, new_classes)
+            labels.check(true, len(rows), classes)
 
             def finish(answers: dict[str, Any]) -> Any:
-                measured = serving.accuracy.add(plain(answers[PREDICTIONS]), true)
+                measured = serving.accuracy.add(plain(answers[PREDICTIONS]), true, classes or new_classes)
                 return {**measured, "model": model.name, "version": model.version}
 
-            return Asked(rows, finish)
+            return Asked(rows, finish).with_notes(table.notes) if table else Asked(rows, finish)
 
         return JSONResponse(await serving.answer(request, read))
 
@@ -309,6 +329,8 @@ def application(serving: Serving) -> ASGIApp:
     others = Starlette(
         routes=[
             Route("/predict", asked, methods=["POST"]),
+            # The path of MLflow's scoring server.
+            route("/invocations", predict, "POST"),
             route("/example", example, "POST"),
             route("/labels", labelled, "POST"),
             route("/openapi.json", openapi),
@@ -403,6 +425,7 @@ def _openapi(model: Model, address: str) -> dict[str, Any]:
         "type": "object",
         "properties": {
             "predictions": {"type": "array"},
+            "warnings": {"type": "array", "items": {"type": "string"}},
             "model": {"type": "string"},
             "version": {"type": "string"},
         },

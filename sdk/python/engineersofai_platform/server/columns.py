@@ -9,6 +9,7 @@ import datetime
 import re
 from decimal import Decimal, InvalidOperation
 
+from ..tables.formats import Format
 from . import dates
 
 TYPE_CHECKING = False
@@ -194,6 +195,9 @@ class Column:
         # The model kept its name with underscores for spaces, and callers have it as it was.
         self.may_have_spaces: bool = described.get("may_have_spaces", False)
         self.categories: Optional[list[Any]] = described.get("categories")
+        self._is_ordered: bool = described.get("ordered", False)
+        # How the training file wrote this column, if the platform's CSV reader read it.
+        self.format = Format.from_json(described["format"]) if isinstance(described.get("format"), dict) else None
         self.family = _family(self.dtype)
         self.holds: str = described.get("holds", "anything")
         self.missing = None if described.get("missing") == "None" else float("nan")
@@ -221,6 +225,11 @@ class Column:
 
     def read(self, value: Any, row: int) -> Any:
         """The value as the model is given it."""
+        if self.format is not None:
+            try:
+                value = self.format.parse_json(value)
+            except ValueError as error:
+                raise Refused(f"row {row}: {self.name} is {_told(value, _Unreadable(error))}") from None
         try:
             if value is None and self._takes_missing:
                 return None
@@ -234,7 +243,7 @@ class Column:
         import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
         if self.categories is not None:
-            return pandas.Categorical(values, dtype=pandas.CategoricalDtype(self.categories))
+            return pandas.Categorical(values, dtype=pandas.CategoricalDtype(self.categories, self._is_ordered))
         if self.family == "object" and self.dtype == "object":
             if self.holds == "anything" and all(value is None or type(value) in (int, float, bool) for value in values):
                 # Nobody knows its type: pandas gives numbers the one that they would have in a file.
@@ -288,16 +297,7 @@ def lines(rows: list[Any], columns: list[Column]) -> list[list[Any]]:
 
 def _line(number: int, row: Any, columns: list[Column]) -> list[Any]:
     if isinstance(row, dict):
-        known = {column.name for column in columns}
-        if not known.issuperset(row) and any(column.may_have_spaces for column in columns):
-            row = {name if name in known else re.sub(r"\s", "_", name): value for name, value in row.items()}
-        missing = [column.name for column in columns if column.name not in row and not column.is_optional]
-        unknown = [str(name) for name in row if name not in known]
-        if missing or unknown:
-            wrong = [f"lacks {', '.join(missing)}"] if missing else []
-            wrong += [f"has {', '.join(unknown)}"] if unknown else []
-            raise Refused(f"row {number} {' and '.join(wrong)}; the columns are {_names(columns)}")
-        values = [row.get(column.name) for column in columns]
+        values = by_name(row, columns, f"row {number}")
     elif not isinstance(row, list):
         raise Refused(f"row {number} is {kind_of(row)}; give an object or a list with {_names(columns)}")
     elif len(row) != len(columns):
@@ -308,6 +308,20 @@ def _line(number: int, row: Any, columns: list[Column]) -> list[Any]:
         None if column.is_optional and value is None else column.read(value, number)
         for value, column in zip(values, columns)
     ]
+
+
+def by_name(row: dict[str, Any], columns: list[Column], place: str) -> list[Any]:
+    """The values of a record in the order of the columns. Rejects missing and unknown names."""
+    known = {column.name for column in columns}
+    if not known.issuperset(row) and any(column.may_have_spaces for column in columns):
+        row = {name if name in known else re.sub(r"\s", "_", name): value for name, value in row.items()}
+    missing = [column.name for column in columns if column.name not in row and not column.is_optional]
+    unknown = [str(name) for name in row if name not in known]
+    if missing or unknown:
+        wrong = [f"lacks {', '.join(missing)}"] if missing else []
+        wrong += [f"has {', '.join(unknown)}"] if unknown else []
+        raise Refused(f"{place} {' and '.join(wrong)}; the columns are {_names(columns)}")
+    return [row.get(column.name) for column in columns]
 
 
 def _names(columns: list[Column]) -> str:
@@ -356,7 +370,7 @@ def _array(rows: list[Any], dtype: Any = None) -> Any:
         raise Refused(f"the rows are no array: {error}") from error
 
 
-def tensor(rows: list[Any], described: dict[str, Any]) -> Any:
+def tensor(rows: list[Any], described: dict[str, Any], takes_fractions: bool = False) -> Any:
     """Rows as an array of the type and the shape that the model takes."""
     dtype = described["dtype"]
     family = _family(dtype)
@@ -366,6 +380,9 @@ def tensor(rows: list[Any], described: dict[str, Any]) -> Any:
     wanted, given = described["shape"][1:], list(array.shape[1:])
     if len(wanted) != len(given) or any(size not in (-1, found) for size, found in zip(wanted, given)):
         raise Refused(f"each row has the shape {given}; the model takes {wanted}")
+    if takes_fractions and family == "whole" and array.dtype.kind in "fO":
+        # The model computes with floats, whatever its example happened to hold.
+        dtype, family = "float64", "number"
     if array.dtype.kind == "b" and described.get("booleans"):
         array = array.astype(dtype)
     return _numbers(array, dtype, family) if is_number else _objects(array, dtype, family, described.get("holds", ""))

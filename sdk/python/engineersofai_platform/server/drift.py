@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
+from collections import Counter
 
 from .. import _reference
 
@@ -133,6 +134,14 @@ def compare(described: dict[str, Any], values: list[Any]) -> Comparison:
     actual = _reference.counted(described, values)
     expected = [share * described["count"] for share in described["shares"]]
     index = population_stability_index(expected, actual)
+    words = _words(described, actual)
+    if "tail" in described:
+        # A second index, because one index over twice as many bins would be twice as high by chance.
+        before, now = described["tail"]["counts"], _reference.tail_counts(described, values)
+        tail_index = population_stability_index(before, now)
+        if tail_index > index:
+            words = words if index > MOVED else _tail_words(described, now, values)
+            index, expected, actual = tail_index, before, now
     is_tested = len(values) <= MOST_TESTED_ROWS
     numbers = []
     if described["kind"] == "number":
@@ -146,7 +155,16 @@ def compare(described: dict[str, Any], values: list[Any]) -> Comparison:
         test, figure = "chi_squared", chi_squared(expected, actual)[1]
     else:
         test, figure = "jensen_shannon", jensen_shannon(expected, actual)
-    return Comparison(index, test, figure, _words(described, actual))
+    return Comparison(index, test, figure, words)
+
+
+def _tail_words(described: dict[str, Any], counts: list[int], values: list[Any]) -> str:
+    """Describes a change among rare categories without writing a caller's value into the log."""
+    rare = Counter(text for text in map(_reference.category_of, values) if text not in (None, *described["values"]))
+    largest, new = max(rare.values(), default=0), counts[-2]
+    if new >= largest:
+        return f"{100 * new / len(values):.0f} % are new categories"
+    return f"{100 * largest / len(values):.0f} % are one category that was rare in training"
 
 
 def _words(described: dict[str, Any], counts: list[int]) -> str:

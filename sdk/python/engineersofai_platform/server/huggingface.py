@@ -14,6 +14,7 @@ from .answering import Answering
 from .columns import Refused, kind_of
 from .language import Language
 from .lengths import by_length
+from .truncation import TokenLimit
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -141,15 +142,35 @@ def _sentence_transformers(name: str, path: str, device: str) -> Answering:
     if kind == "CrossEncoder":
         model = sentence_transformers.CrossEncoder(path, device=device)
         pairs = {"kind": "list", "items": {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}}}
-        return Answering(model.predict, proposals=[(pairs, [["a good day", "a bad day"]])], answers_rows_alone=None)
+        proposals: list[_learned.Proposal] = [(pairs, [["a good day", "a bad day"]])]
+        return Answering(model.predict, proposals=proposals, answers_rows_alone=None, token_limit=_encoder_limit(model))
     known = getattr(sentence_transformers, kind, None) if name.startswith("sentence_transformers.") else None
     model = (known or sentence_transformers.SentenceTransformer)(path, device=device)
+    texts, limit = [_learned.TEXTS], _encoder_limit(model)
+    return Answering(model.encode, proposals=texts, answers_rows_alone=None, embed=model.encode, token_limit=limit)
 
-    def count(texts: list[str]) -> int:
-        return sum(map(len, model.tokenizer(texts)["input_ids"]))
 
-    texts = [_learned.TEXTS]
-    return Answering(model.encode, proposals=texts, answers_rows_alone=None, embed=model.encode, count_tokens=count)
+def _encoder_limit(model: Any) -> Optional[TokenLimit]:
+    """Where a model of sentence-transformers truncates. Static embeddings have no limit."""
+    if not hasattr(getattr(model, "tokenizer", None), "model_max_length"):
+        return None
+    prompt = (getattr(model, "prompts", None) or {}).get(getattr(model, "default_prompt_name", None))
+    max_tokens = getattr(model, "max_seq_length", None) or getattr(model, "max_length", None)
+    return TokenLimit(model.tokenizer, max_tokens, prompt or "")
+
+
+def _pipeline_limit(task: str, pipeline: Any) -> Optional[TokenLimit]:
+    """Where a pipeline truncates; None if it reads whole texts or fails on long ones."""
+    options = {**pipeline._preprocess_params, **pipeline._preprocess_params.get("tokenizer_params", {})}
+    by_default = task in ("token-classification", "ner", "zero-shot-classification") and "stride" not in options
+    if pipeline.tokenizer is None or not options.get("truncation", by_default):
+        return None
+    return TokenLimit(pipeline.tokenizer, options.get("max_length"))
+
+
+def _classes(model: Any) -> Optional[list[Any]]:
+    is_classifier = type(model).__name__.endswith("Classification") and model.config.num_labels > 1
+    return list(model.config.id2label.values()) if is_classifier else None
 
 
 def _diffusers(path: str, device: str) -> Answering:
@@ -240,6 +261,8 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Answering] = None) -> 
         answers_rows_alone=None if task in ALIKE_TASKS and (is_picture or can_pad) else False,
         widen=widen,
         language=language,
+        token_limit=_pipeline_limit(task, pipeline),
+        classes=_classes(pipeline.model) if task in CLASSIFYING_TASKS else None,
     )
 
 
@@ -306,7 +329,13 @@ def _network(model: Any, tokenizer: Any, pictures: Any, device: str) -> Answerin
         return [row for part in answers for row in (part if isinstance(part, list) else part.tolist())]
 
     if tokenizer is not None:
-        return Answering(predict, proposals=[_learned.TEXTS], answers_rows_alone=None if tokenizer.pad_token else False)
+        return Answering(
+            predict,
+            proposals=[_learned.TEXTS],
+            answers_rows_alone=None if tokenizer.pad_token else False,
+            token_limit=TokenLimit(tokenizer),
+            classes=_classes(model),
+        )
     if pictures is not None:
         return Answering(predict, proposals=[(_learned.TEXTS[0], [media.PICTURE])], answers_rows_alone=None)
     hint = "it takes token ids and no text; register it again with tokenizer=, or as a pipeline"

@@ -5,6 +5,8 @@ A request that does not fit is refused with what was given and what is allowed, 
 
 from __future__ import annotations
 
+from collections import Counter
+
 from . import columns
 from .columns import Refused as Refused
 from .columns import kind_of
@@ -13,9 +15,12 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# Under which names rows may come. Clients of MLflow say it by the last two.
-ROWS = ("rows", "dataframe_records", "instances")
-FORMS = 'a list of rows, {"rows": [...]} or {"columns": {"name": [...]}}'
+# Keys that hold the rows. All but the first are MLflow's.
+ROWS = ("rows", "dataframe_records", "instances", "inputs")
+FORMS = (
+    'a list of rows, {"rows": [...]} or {"columns": {"name": [...]}}, '
+    "or MLflow's inputs, instances, dataframe_records or dataframe_split"
+)
 
 
 def example_body(example: Any) -> Any:
@@ -29,16 +34,23 @@ def example_body(example: Any) -> Any:
     return example if isinstance(example, list) else [example]
 
 
-def rows_of(body: Any) -> list[Any]:
-    """The rows of a request, however it lists them."""
+def rows_of(body: Any, taken: Optional[Inputs] = None) -> list[Any]:
+    """The rows of a request in any of its forms. The signature, `taken`, decides where a form has two meanings."""
+    taken = taken or Inputs(None)
+    if isinstance(body, dict) and "params" in body:
+        if body["params"]:
+            raise Refused("params are not supported: a served model takes only rows; send the request without params")
+        body = {name: value for name, value in body.items() if name != "params"}
     if isinstance(body, dict) and len(body) == 1:
         ((name, inner),) = body.items()
-        if name in ROWS:
+        if name in ("inputs", "instances") and isinstance(inner, (dict, str, int, float)):
+            body = taken.rows_of_fields(inner) if isinstance(inner, dict) else [inner]
+        elif name in ROWS:
             body = inner
         elif name == "columns":
             body = _transposed(inner)
         elif name == "dataframe_split" and isinstance(inner, dict):
-            body = inner
+            body = inner if "columns" in inner else inner.get("data")
     if isinstance(body, dict) and {"columns", "data"} <= set(body) <= {"columns", "data", "index"}:
         body = _named(body["columns"], body["data"])
     if not isinstance(body, list):
@@ -46,7 +58,7 @@ def rows_of(body: Any) -> list[Any]:
         raise Refused(f"the body is {given}; allowed are {FORMS}")
     if not body:
         raise Refused("there are no rows; give at least one")
-    return body
+    return taken.without_names(body)
 
 
 def _named(columns: Any, data: Any) -> list[dict[str, Any]]:
@@ -54,7 +66,15 @@ def _named(columns: Any, data: Any) -> list[dict[str, Any]]:
     is_table = isinstance(columns, list) and isinstance(data, list)
     if not is_table or not all(isinstance(row, list) and len(row) == len(columns) for row in data):
         raise Refused("data must be a list of rows, each a list with a value for every one of columns")
+    require_unique(list(map(str, columns)))
     return [dict(zip(map(str, columns), row)) for row in data]
+
+
+def require_unique(names: list[str]) -> None:
+    """Rejects a table in which one column would replace another."""
+    if len(set(names)) < len(names):
+        repeated = Counter(names).most_common(1)[0][0]
+        raise Refused(f"several columns are named {repeated!r}; give each column once")
 
 
 def _transposed(columns: Any) -> list[dict[str, Any]]:
@@ -80,12 +100,13 @@ class Inputs:
     def __init__(self, described: Optional[dict[str, Any]], takes_fractions: bool = False) -> None:
         self.described = described or {}
         self.kind = self.described.get("kind")
-        self._columns: list[columns.Column] = []
-        self._fields: dict[str, Inputs] = {}
+        self._takes_fractions = takes_fractions
+        self.columns: list[columns.Column] = []
+        self.fields: dict[str, Inputs] = {}
         # The model was registered with one record instead of several: it is asked row by row.
         self.is_single = self.kind == "scalar" or self.kind == "tensor" and not self.described["shape"]
         if self.kind == "table":
-            self._columns = [columns.Column(one, takes_fractions) for one in self.described["columns"]]
+            self.columns = [columns.Column(one, takes_fractions) for one in self.described["columns"]]
         elif self.kind == "mapping":
             fields = self.described["fields"]
             self.is_single = any(
@@ -93,8 +114,33 @@ class Inputs:
                 for field in fields.values()
             )
             if not self.is_single:
-                self._columns = [columns.Column({"name": name, "dtype": "object"}) for name in fields]
-                self._fields = {name: Inputs(field) for name, field in fields.items()}
+                self.columns = [columns.Column({"name": name, "dtype": "object"}) for name in fields]
+                self.fields = {name: Inputs(field) for name, field in fields.items()}
+
+    def rows_of_fields(self, fields: dict[str, Any]) -> list[Any]:
+        """The rows of an object, which is either one record or a list of values for each column."""
+        record = (self.described.get("items") or {}).get("fields") or {}
+        holds_lists = any((field or {}).get("kind") in ("list", "tensor") for field in record.values())
+        if self.is_single or holds_lists or not all(isinstance(values, list) for values in fields.values()):
+            return [fields]
+        return _transposed(fields)
+
+    def without_names(self, rows: list[Any]) -> list[Any]:
+        """Turns records into plain rows for a model without column names, if their order is certain: they have one
+        field, or fields named 0, 1, 2... Other rows are returned unchanged."""
+        items = (self.described.get("items") or {}).get("kind")
+        is_unnamed = self.kind == "tensor" or items in ("scalar", "list") and self.described.get("alike")
+        if not is_unnamed or self.described.get("holds") == "anything":
+            return rows
+        if not all(isinstance(row, dict) and row.keys() == rows[0].keys() for row in rows):
+            return rows
+        if len(rows[0]) == 1:
+            is_flat = items == "scalar" or self.described.get("shape") == [-1]
+            return [value if is_flat or isinstance(value, list) else [value] for row in rows for value in row.values()]
+        names = [str(place) for place in range(len(rows[0]))]
+        if set(names) != set(rows[0]):
+            raise Refused("the model was registered without column names; send each row as a list, in training order")
+        return [[row[name] for name in names] for row in rows]
 
     def read(self, rows: list[Any]) -> Any:
         """The rows, checked; refuses what the model was not registered for."""
@@ -102,29 +148,29 @@ class Inputs:
             if self.kind == "scalar":
                 return [_value(row, self.described, f"row {number}") for number, row in enumerate(rows, 1)]
             return list(rows)
-        if self._columns:
-            lines = columns.lines(rows, self._columns)
+        if self.columns:
+            lines = columns.lines(rows, self.columns)
             if self.kind == "table":
                 return lines
             return {
-                name: field.read([line[at] for line in lines]) for at, (name, field) in enumerate(self._fields.items())
+                name: field.read([line[at] for line in lines]) for at, (name, field) in enumerate(self.fields.items())
             }
         if self.kind == "tensor":
-            return columns.tensor(rows, self.described)
+            return columns.tensor(rows, self.described, self._takes_fractions)
         if self.kind == "list":
             return _value(rows, self.described, "the body")
         return list(rows)
 
     def shape_of(self, part: Any) -> object:
         """What parts must have in common to be built into one input."""
-        if self._fields:
-            return tuple(field.shape_of(part[name]) for name, field in self._fields.items())
+        if self.fields:
+            return tuple(field.shape_of(part[name]) for name, field in self.fields.items())
         return part.shape[1:] if self.kind == "tensor" and not self.is_single else None
 
     def build(self, parts: list[Any]) -> Any:
         """One input for the model, of what was read of one or more requests."""
-        if self._fields:
-            return {name: field.build([part[name] for part in parts]) for name, field in self._fields.items()}
+        if self.fields:
+            return {name: field.build([part[name] for part in parts]) for name, field in self.fields.items()}
         if self.kind == "tensor" and not self.is_single:
             if len(parts) == 1:
                 return parts[0]
@@ -132,7 +178,7 @@ class Inputs:
 
             return numpy.concatenate(parts)
         rows = parts[0] if len(parts) == 1 else [row for part in parts for row in part]
-        return columns.table(rows, self._columns) if self.kind == "table" else rows
+        return columns.table(rows, self.columns) if self.kind == "table" else rows
 
 
 def _value(value: Any, described: Optional[dict[str, Any]], place: str, is_sure: bool = True) -> Any:

@@ -87,8 +87,13 @@ def _refuse_outside(folder: str, what: str, path: object) -> None:
 def load(folder: str) -> Model:
     """Reads the manifest and loads what it names."""
     manifest = manifest_of(folder)
-    example, reference = (_beside(manifest, folder, what) for what in ("example", "reference"))
     _define_sources(manifest, folder)
+    return model_of(manifest, folder)
+
+
+def model_of(manifest: dict[str, Any], folder: str) -> Model:
+    """The model with its signature, for a server and for `load_model`. Its code must be importable."""
+    example, reference = (_beside(manifest, folder, what) for what in ("example", "reference"))
     return Model(manifest, answering_of(manifest, folder), example, reference)
 
 

@@ -18,7 +18,16 @@ def load(manifest: dict[str, Any], path: str) -> Answering:
     import mlflow.pyfunc  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     model = mlflow.pyfunc.load_model(path)
-    return Answering(model.predict, proposals=_proposals(model.metadata, path), answers_rows_alone=None)
+    return Answering(
+        model.predict, proposals=_proposals(model.metadata, path), answers_rows_alone=None, classes=_classes(model)
+    )
+
+
+def _classes(model: Any) -> Any:
+    try:
+        return model.get_raw_model().classes_
+    except (AttributeError, NotImplementedError):
+        return None
 
 
 def _proposals(metadata: Any, path: str) -> Optional[list[Proposal]]:

@@ -34,7 +34,7 @@ class Model:
         signature = signature if isinstance(signature, dict) else {}
         self.outputs: Optional[dict[str, Any]] = signature.get("outputs")
         # The classes in the order of their probabilities.
-        classes = getattr(answering.model, "classes_", manifest.get("classes"))
+        classes = getattr(answering.model, "classes_", manifest.get("classes") or answering.classes)
         self.classes: Any = plain(classes) if classes is not None else None
         self.answering = answering
         self.predict = answering.predict
@@ -62,7 +62,10 @@ class Model:
 
     def answer(self, parts: list[Any], outputs: tuple[str, ...] = (PREDICTIONS,)) -> dict[str, Any]:
         """Answers to what `taken` has read of one or more requests, for each output that is wanted."""
-        inputs = self.taken.build(parts)
+        return self.call(self.taken.build(parts), outputs)
+
+    def call(self, inputs: Any, outputs: tuple[str, ...]) -> dict[str, Any]:
+        """Calls the model with inputs that fit its signature."""
         try:
             return {name: self._output(name, self.taken, inputs) for name in outputs}
         except ValueError as error:
@@ -70,6 +73,12 @@ class Model:
                 raise
             # Whoever asks can do something about it, and it is no failure of the model's.
             raise Refused(f"the model does not take this input: {error}") from error
+
+    def warnings(self, rows: Any) -> list[str]:
+        """What the caller must know about the predictions for these rows."""
+        limit = self.answering.token_limit
+        excess = limit.excess(rows) if limit is not None else None
+        return [f"{excess}; the rest was truncated"] if excess else []
 
     def _output(self, name: str, taken: Inputs, inputs: Any) -> Any:
         answer = self.predict if name == PREDICTIONS else self.answering.probabilities
@@ -125,6 +134,12 @@ class Model:
             else:
                 self._see(self.answer([part])[PREDICTIONS])
             return
+        self.infer_signature()
+        if self.untried is not None:
+            say(f"served without a try: {self.untried}")
+
+    def infer_signature(self) -> None:
+        """Probes a model without an example with made-up rows. Sets `untried` if it accepts none."""
         failure: Optional[Exception] = None
 
         def answers(described: Any, rows: list[Any]) -> Any:
@@ -134,7 +149,7 @@ class Model:
         for described, rows in self._proposals():
             try:
                 answer = answers(described, rows)
-                taken = Inputs(_learned.settled(described, rows, answers))
+                taken = Inputs(_learned.settled(described, rows, answers), self.answering.computes_with_floats)
             except Exception as error:  # whatever a model raises that takes something else
                 failure = failure or error
                 continue
@@ -146,7 +161,6 @@ class Model:
         if failure is not None:
             told = f"{type(failure).__name__}: {failure}".partition("\n")[0]
             self.untried = f"it has no example, and does not answer a row made up for it ({told}); {WITHOUT_EXAMPLE}"
-        say(f"served without a try: {self.untried}")
 
     def _see(self, answer: Any) -> None:
         """What it answers with, where its registration did not say that."""

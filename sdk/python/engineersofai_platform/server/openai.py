@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from .language import Language
     from .model import Model
     from .texts import Written
+    from .truncation import TokenLimit
 
 # Options that change nothing here, and those that are given to the model under another name.
 _HARMLESS = {"model", "user", "metadata", "store", "stream_options", "service_tier", "parallel_tool_calls"}
@@ -65,18 +66,21 @@ def routes(serving: Serving) -> list[tuple[str, str, Callable[[Request], Awaitab
             body = _body(model, content)
             if model.answering.embed is None:
                 raise Refused(f"{model.name} makes no embeddings; register a model of sentence-transformers for that")
-            _refuse_unknown(body, {"input", "encoding_format"})
+            _refuse_unknown(body, {"input", "encoding_format", "truncate_prompt_tokens"})
             texts = _texts(body.get("input"), "input")
             form = body.get("encoding_format", "float")
             if form not in ("float", "base64"):
                 raise Refused(f"encoding_format is {form!r}; allowed are float and base64")
+            limit = model.answering.token_limit
+            if limit is not None:
+                _check_length(texts, limit, body.get("truncate_prompt_tokens"))
 
             def finish(answers: dict[str, Any]) -> Any:
                 vectors = _vectors(answers[PREDICTIONS], form == "base64")
                 listed = [
                     {"object": "embedding", "index": place, "embedding": vector} for place, vector in enumerate(vectors)
                 ]
-                count = model.answering.count_tokens(texts) if model.answering.count_tokens else 0
+                count = limit.used(texts) if limit is not None else 0
                 usage = {"prompt_tokens": count, "total_tokens": count}
                 return {"object": "list", "data": listed, "model": model.name, "usage": usage}
 
@@ -124,6 +128,19 @@ def _texts(given: Any, name: str) -> list[str]:
     if len(texts) > MOST_TEXTS:
         raise Refused(f"{name} has {len(texts)} texts; allowed are {MOST_TEXTS}")
     return texts
+
+
+def _check_length(texts: list[str], limit: TokenLimit, truncate: Any) -> None:
+    """Rejects long texts as OpenAI does, unless the caller allows truncation with vLLM's option."""
+    if truncate in (-1, limit.max_tokens):
+        return
+    if truncate:
+        raise Refused(
+            f"truncate_prompt_tokens is {truncate!r}; allowed is -1, for the model's {limit.max_tokens} tokens"
+        )
+    excess = limit.excess(texts)
+    if excess:
+        raise Refused(f'{excess}; split long texts, or allow truncation with "truncate_prompt_tokens": -1')
 
 
 def _vectors(answers: Any, is_packed: bool) -> list[Any]:

@@ -15,10 +15,11 @@ from prometheus_client import Gauge
 
 from .. import _settings
 from .._errors import say
-from .._reference import MOST_COLUMNS, category_of, is_watched, value_of
+from .._reference import MOST_COLUMNS, category_of
 from .._signature import plain
 from .._starting import training_run
 from . import drift
+from .drift_columns import answer_columns, input_columns
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
     from .._runs import Run
+    from .inputs import Inputs
 
 # Fewer would look different by chance alone; they wait for the next minute's.
 LEAST_ROWS = 200
@@ -70,6 +72,9 @@ class Sample:
                 return
             if not isinstance(answers, list):
                 answers = plain(answers)
+            if isinstance(answers, dict) and all(isinstance(values, list) for values in answers.values()):
+                # A table of predictions.
+                answers = [dict(zip(answers, row)) for row in zip(*answers.values())]
             if not isinstance(answers, list) or len(answers) != len(rows):
                 answers = [None] * len(rows)
             while self._next < self._seen:
@@ -110,7 +115,7 @@ class Sample:
 
 
 def _short(value: Any) -> Any:
-    if type(value) is float or type(value) is int and -(2**64) < value < 2**64:
+    if type(value) in (float, bool) or type(value) is int and value.bit_length() <= 256:
         return value
     return category_of(value)
 
@@ -142,15 +147,17 @@ class Watch:
     """Compares what is asked with a model's reference, every so many seconds."""
 
     def __init__(
-        self, reference: dict[str, Any], seconds: float, registry: CollectorRegistry, recording: Recording
+        self,
+        reference: dict[str, Any],
+        taken: Inputs,
+        seconds: float,
+        registry: CollectorRegistry,
+        recording: Recording,
     ) -> None:
-        inputs = [(0, place, one, one["name"] or "input") for place, one in enumerate(reference["inputs"])]
-        names = {name for _, _, _, name in inputs}
-        answers = [(1, place, one, _name(one["name"], names)) for place, one in enumerate(reference["answers"])]
-        # Which half of a pair, the place in it, the reference, and the name for people.
-        self._columns = [column for column in inputs + answers if is_watched(column[2])]
+        self._inputs = input_columns(reference["inputs"], taken)
+        self._answers = answer_columns(reference["answers"], {one["name"] for one in reference["inputs"]})
         self._seconds = seconds
-        self._sample = Sample([column[2]["name"] for column in self._columns])
+        self._sample = Sample(list({key for column in self._inputs + self._answers for key in column.keys}))
         self._recording = recording
         self._ended = threading.Event()
         self._gauge = Gauge(
@@ -178,9 +185,13 @@ class Watch:
     def _tell(self, pairs: list[tuple[Any, Any]]) -> None:
         metrics: dict[str, float] = {}
         moved = 0
-        for half, place, reference, name in self._columns:
-            values = [value_of(pair[half], reference["name"], place) for pair in pairs]
-            found = drift.compare(reference, values)
+        rows, answers = map(list, zip(*pairs))
+        for column in self._inputs + self._answers:
+            name, is_answer = column.title, column in self._answers
+            if is_answer and all(isinstance(one, dict) and column.keys[0] not in one for one in answers):
+                say(f"{name} is not watched for drift: the predictions have no such field", once=("field", name))
+                continue
+            found = drift.compare(column.reference, column.values(answers if is_answer else rows))
             metrics[f"drift/psi/{name}"] = found.index
             metrics[f"drift/{found.test}/{name}"] = found.figure
             self._gauge.labels(name).set(found.index)
@@ -195,8 +206,3 @@ class Watch:
         """Finishes the look that is under way."""
         self._ended.set()
         self._thread.join(CLOSE_SECONDS)
-
-
-def _name(answer: str, inputs: set[str]) -> str:
-    name = f"answer {answer}".strip()
-    return f"{name} of the model" if name in inputs else name

@@ -1,0 +1,202 @@
+"""Calls a model with Python objects instead of JSON, for `load_model`.
+
+Values go through the same `Inputs` and `Model` as a request, so both give the same predictions. Arrays and columns that
+already have the signature's type are passed on as they are, because converting millions of values would be slow.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import re
+import threading
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from .._errors import PlatformError, say
+from .._signature import describe, is_table, plain
+from . import columns
+from .inputs import ROWS, Inputs, Refused, require_unique, rows_of
+from .model import PREDICTIONS, PROBABILITIES, Model
+
+_REQUEST_KEYS = {*ROWS, "columns", "data", "index", "dataframe_split", "params"}
+
+
+class InvalidInput(PlatformError, ValueError):
+    """The input does not fit the model. Frameworks raise `ValueError` for that, and callers catch it."""
+
+
+class LocalModel:
+    """A model in the caller's process."""
+
+    def __init__(self, name: str, model: Model) -> None:
+        self._name = name
+        self._model = model
+        self._has_signature = model.inputs is not None
+        self._needs_probe = not self._has_signature
+        self._lock = threading.Lock()
+
+    def predict(self, given: Any) -> Any:
+        """The predictions, in the framework's own type."""
+        return self._checked(given, PREDICTIONS)
+
+    def predict_proba(self, given: Any) -> Any:
+        """The probability of each class."""
+        if self._model.answering.probabilities is None:
+            raise PlatformError(f"{self._name} gives no probabilities; call predict")
+        return self._checked(given, PROBABILITIES)
+
+    def _checked(self, given: Any, output: str) -> Any:
+        with self._lock:
+            if self._needs_probe:
+                self._model.infer_signature()
+                self._needs_probe = False
+        try:
+            return self._call(list(given) if isinstance(given, Iterator) else given, output)
+        except Refused as error:
+            raise InvalidInput(f"{self._name}: {error}") from error.__cause__
+
+    def _call(self, given: Any, output: str) -> Any:
+        model, taken = self._model, self._model.taken
+        is_one_row = _is_one_row(given, taken)
+        given = [given] if is_one_row else given
+        if is_table(given) and taken.kind == "tensor":
+            given = self._in_training_order(given)
+        try:
+            inputs = _convert(given, taken)
+        except Refused:
+            is_tokenized = model.framework == "transformers" and isinstance(given, Mapping) and "input_ids" in given
+            if self._has_signature and not is_tokenized or taken.kind == "table":
+                raise
+            # A probe finds one input that works. A network may take others, such as larger images or token ids.
+            inputs = given
+        result = model.call(inputs, (output,))[output]
+        for warning in model.warnings(inputs):
+            say(f"{self._name}: {warning}", once=("truncated", self._name))
+        return result[0] if is_one_row else result
+
+    def _in_training_order(self, table: Any) -> Any:
+        """The array of a table, for a signature without column names. The estimator may still know them."""
+        model = self._model.answering.model
+        names = plain(getattr(model, "feature_names_in_", None))
+        if names and not set(names).isdisjoint(table.columns):
+            known = [columns.Column({"name": name, "dtype": "object"}) for name in names]
+            table = table[_labels(table, known)]
+        elif len(table.columns) > 1:
+            say(f"{self._name} has no column names, so columns are used by position", once=("position", self._name))
+        array = table.to_numpy()
+        return array[:, 0] if self._model.taken.described["shape"] == [-1] and array.shape[1] == 1 else array
+
+
+def _is_one_row(given: Any, taken: Inputs) -> bool:
+    """Whether the caller passed one text or record, and expects one prediction."""
+    if not taken.is_single:
+        return isinstance(given, str) and taken.kind is not None
+    if isinstance(given, list) or is_table(given) or _is_request(given, taken):
+        return False
+    return taken.kind == "mapping" or not getattr(given, "shape", None)
+
+
+def _is_request(given: Any, taken: Inputs) -> bool:
+    """Whether this is a request body such as `{"rows": [...]}`, and not a record with a field of that name."""
+    if not isinstance(given, Mapping):
+        return False
+    record = taken.described.get("items") or taken.described
+    names = {*record.get("fields", ()), *(column.name for column in taken.columns)}
+    return set(given) <= _REQUEST_KEYS - names
+
+
+def _convert(given: Any, taken: Inputs) -> Any:
+    """What the model is called with."""
+    if taken.kind is None:
+        return given
+    if taken.kind == "table" and type(given).__name__ == "ndarray" and given.shape[1:] == (len(taken.columns),):
+        with contextlib.suppress(ImportError):
+            given = importlib.import_module("pandas").DataFrame(given, columns=[one.name for one in taken.columns])
+    if taken.kind == "table" and is_table(given):
+        return _table(given, taken)
+    if taken.kind == "tensor" and not taken.is_single and hasattr(given, "dtype"):
+        return _tensor(given, taken)
+    if taken.fields and isinstance(given, Mapping) and not _is_request(given, taken):
+        values = columns.by_name({str(name): one for name, one in given.items()}, taken.columns, "the input")
+        if all(hasattr(one, "dtype") for one in values):
+            return {name: _convert(one, field) for (name, field), one in zip(taken.fields.items(), values)}
+    if is_table(given):
+        rows = [list(row) for row in zip(*(plain(given[name].to_list()) for name in given.columns))]
+        is_unnamed = (taken.described.get("items") or {}).get("kind") == "list"
+        given = rows if is_unnamed else {"columns": list(given.columns), "data": rows}
+    elif isinstance(given, Mapping) and not _is_request(given, taken):
+        given = {"inputs": given}
+    elif isinstance(given, (list, tuple)) and (taken.kind == "list" or taken.is_single):
+        try:
+            # The model may take objects that JSON lacks, such as images.
+            return taken.build([taken.read(list(given))])
+        except Refused:
+            pass
+    return taken.build([taken.read(rows_of(plain(given), taken))])
+
+
+def _tensor(given: Any, taken: Inputs) -> Any:
+    if hasattr(given, "toarray"):
+        # A sparse matrix may not fit in memory as a dense one, so only its first row is checked.
+        dtype = taken.read(given.tocsr()[:1].toarray()).dtype
+        return given.astype(dtype, copy=False) if dtype.kind == "f" else given
+    if describe(given) == taken.described:
+        return given
+    is_numeric = hasattr(given, "flat") and given.dtype.kind in "iufb"
+    return taken.read(given if is_numeric else plain(given))
+
+
+def _labels(table: Any, wanted: list[columns.Column]) -> list[Any]:
+    """The table's label for each wanted column; None for an optional column that it lacks."""
+    require_unique([str(label) for label in table.columns])
+    labels = {str(label): label for label in table.columns}
+    names = {column.name for column in wanted}
+    if list(table.columns) == list(range(len(wanted))) and names.isdisjoint(labels):
+        # A DataFrame made of an array has positions and no names.
+        return list(table.columns)
+    unused = [name for name in labels if names.isdisjoint((name, re.sub(r"\s", "_", name)))]
+    found = columns.by_name({name: label for name, label in labels.items() if name not in unused}, wanted, "the table")
+    if unused:
+        say(f"ignoring columns that are not in the model's signature: {', '.join(unused)}", once=("unused", *unused))
+    return found
+
+
+def _table(given: Any, taken: Inputs) -> Any:
+    labels = _labels(given, taken.columns)
+    is_pandas = hasattr(given, "iloc")
+    if not is_pandas and None not in labels and describe(given[labels]) == taken.described:
+        return given[labels]
+    import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    converted = {}
+    for label, column in zip(labels, taken.columns):
+        if is_pandas and label is not None and _has_type(given[label], column):
+            converted[column.label] = given[label].array
+            continue
+        if is_pandas and label is not None and _is_cast(str(given[label].dtype), column):
+            converted[column.label] = given[label].to_numpy(column.dtype)
+            continue
+        values = [None] * len(given) if label is None else given[label].to_list()
+        cells = [[column.read(_cell(value, column), row)] for row, value in enumerate(values, 1)]
+        converted[column.label] = columns.table(cells, [column])[column.label] if cells else []
+    table = pandas.DataFrame(converted)
+    return table.set_axis(given.index, axis=0) if is_pandas else table
+
+
+def _has_type(values: Any, column: columns.Column) -> bool:
+    if column.dtype == "object" or str(values.dtype) != column.dtype or column.format and column.family == "text":
+        return False
+    # Models know a category by its position in the list.
+    return column.categories is None or plain(values.dtype.categories) == column.categories
+
+
+def _is_cast(dtype: str, column: columns.Column) -> bool:
+    """Whether every value fits without a check: a float column takes any NumPy number."""
+    return column.dtype in ("float32", "float64") and bool(re.fullmatch(r"(u?int|float)\d+", dtype))
+
+
+def _cell(value: Any, column: columns.Column) -> Any:
+    converted = plain(value)
+    keeps_objects = column.dtype == "object" and column.holds == "anything"
+    return value if keeps_objects and converted is not None else converted
