@@ -249,6 +249,7 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         printer.note(warning);
     }
     let spec = planned.request.spec;
+    let is_named = name.is_some();
     let name = name.unwrap_or_else(|| spec.name.to_lowercase());
     let path = format!("/v1/schedules/{}", escape(&name));
     let mut request = ScheduleRequest {
@@ -257,6 +258,14 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         dry_run: true,
     };
     let checked: ScheduleView = client.change(Method::PUT, &path, &request).await?;
+    let existing: ScheduleList = client.get("/v1/schedules").await?;
+    let old = existing
+        .schedules
+        .iter()
+        .find(|old| (&old.tenant, &old.name) == (&checked.tenant, &checked.name));
+    if let Some(old) = old {
+        printer.note(&replacement(old, &checked, is_named)?);
+    }
     if dry_run {
         return show(printer, &checked, "nothing was changed");
     }
@@ -269,6 +278,42 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         &client.change(Method::PUT, &path, &request).await?,
         "",
     )
+}
+
+/// Says what `new` replaces. Two projects often have the same default name, so another script needs `--name`.
+fn replacement(old: &ScheduleView, new: &ScheduleView, is_named: bool) -> Result<String, Failure> {
+    let script = |schedule: &ScheduleView| {
+        let command = &schedule.spec.command;
+        let file = command
+            .iter()
+            .find(|word| word.ends_with(".py") || word.contains(".py:"));
+        file.or(command.first())
+            .map(|word| word.trim_start_matches("./").to_owned())
+            .unwrap_or_default()
+    };
+    let cron = old
+        .triggers
+        .cron
+        .as_ref()
+        .map(|cron| format!(" at {:?}", cron.expression));
+    let described = format!(
+        "schedule {} of {}, which runs {:?}{}",
+        old.name,
+        old.owner,
+        script(old),
+        cron.unwrap_or_default()
+    );
+    if !is_named && script(old) != script(new) {
+        return Err(
+            Failure::usage(format!("{:?} would replace {described}", script(new))).hint(format!(
+                "keep both with --name OTHER, or replace it with --name {}",
+                old.name
+            )),
+        );
+    }
+    Ok(format!(
+        "this replaces {described}; another project needs its own --name"
+    ))
 }
 
 impl When {

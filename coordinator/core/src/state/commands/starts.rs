@@ -6,7 +6,21 @@ use crate::model::{
     Due, LEADER, Missed, Overlap, PIPELINES_LEVEL, RunId, Schedule, WorkloadSpec, user_actor,
 };
 use crate::state::{Event, Outcome, ScheduleKey, State};
+use platform_spec::INTEGRITY_LEVEL;
 use serde::{Deserialize, Serialize};
+
+const MISSED: &str = "missed time";
+const DURING_CATCH_UP: &str = "cron time during catch-up";
+
+/// Whether its current run or a waiting start belongs to the backlog of an outage.
+fn is_catching_up(schedule: &Schedule) -> bool {
+    let current = schedule
+        .history
+        .iter()
+        .filter(|entry| schedule.current.is_some_and(|run| entry.run == Ok(run)));
+    let mut starts = current.map(|entry| &entry.due).chain(&schedule.due);
+    starts.any(|due| [MISSED, DURING_CATCH_UP].contains(&due.cause.as_str()))
+}
 
 /// Record that times of a schedule's cron expression have come.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -27,6 +41,7 @@ impl Applied for NoteTimes {
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let rules = state.rules();
         let schedule = state.schedule_mut(&self.key)?;
         let is_current = schedule.handled_us == self.after_us && schedule.paused.is_none();
         let last_us = self.punctual_us.or(self.missed_us.last().copied());
@@ -39,6 +54,7 @@ impl Applied for NoteTimes {
             Missed::Once if self.punctual_us.is_none() => 1,
             Missed::Once | Missed::Skip => 0,
         };
+        let runs_all = cron.missed == Missed::All && rules >= INTEGRITY_LEVEL;
         schedule.handled_us = last_us;
         let due = |at_us: u64, cause: &str| Due {
             at_us,
@@ -46,13 +62,16 @@ impl Applied for NoteTimes {
         };
         let (skipped, run) = self.missed_us.split_at(self.missed_us.len() - made_up_for);
         for at_us in skipped {
-            schedule.note(due(*at_us, "missed time"), Err("skipped".to_owned()));
+            schedule.note(due(*at_us, MISSED), Err("skipped".to_owned()));
         }
         for at_us in run {
-            schedule.enqueue(due(*at_us, "missed time"));
+            schedule.enqueue(due(*at_us, MISSED));
         }
         match self.punctual_us.map(|at_us| due(at_us, "cron time")) {
             // Making up for missed times must not cost the one that was not missed.
+            Some(Due { at_us, .. }) if runs_all && is_catching_up(schedule) => {
+                schedule.enqueue(due(at_us, DURING_CATCH_UP))
+            }
             Some(due) if !run.is_empty() => schedule.enqueue(due),
             Some(due) => schedule.trigger(due),
             None => {}
@@ -90,6 +109,7 @@ impl State {
             && schedule
                 .due
                 .front()
+                .filter(|due| due.cause != DURING_CATCH_UP)
                 .is_some_and(|due| current.is_some_and(|run| due.at_us > run.submitted_us));
         let is_free = current.is_none_or(|run| replaces && run.cancelled.is_none());
         schedule.due.front().filter(|_| is_free)

@@ -1,0 +1,23 @@
+//! Scheduling one project never silently replaces the schedule of another.
+
+use platform_e2e::Platform;
+
+#[test]
+fn another_script_with_the_same_pipeline_name_needs_a_name() {
+    let platform = Platform::start();
+    let code =
+        "import engineersofai_platform as platform\n\n@platform.pipeline\ndef main():\n    pass\n";
+    let folder = platform.code("projects", &[("churn.py", code), ("fraud.py", code)]);
+    let schedule = |args: &[&str]| {
+        platform.cli_in(
+            &folder,
+            &[&["schedule", "--cron", "0 2 1 1 *"], args].concat(),
+        )
+    };
+    schedule(&["churn.py"]).expect(0);
+    schedule(&["churn.py"]).expect(0);
+    schedule(&["fraud.py"]).expect(2);
+    let replaced = schedule(&["fraud.py", "--name", "main"]);
+    replaced.expect(0);
+    assert!(replaced.stderr.contains("churn.py"), "{}", replaced.stderr);
+}
