@@ -20,8 +20,9 @@ const SECOND_US: f64 = 1e6;
 const PLAIN_AGE_BOUND_MS: u64 = 12 * 86_400_000;
 
 const EXAMPLES: &str = "\
-The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name; \
-times in seconds. Durations are known to the policy only once a run has ended. The cluster is JSON:
+The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred; \
+times in seconds. pred is a predicted duration for --order shortest-predicted. \
+Durations are known to the policy only once a run has ended. The cluster is JSON:
   {\"mode\": \"shared\", \"nodes\": [{\"prefix\": \"n\", \"count\": 176, \"gpus\": 8}],
    \"tenants\": {\"nlp\": {\"quota\": 256}},
    \"preempt_overhead\": {\"1\": 7, \"8\": 30, \"inf\": 60}}

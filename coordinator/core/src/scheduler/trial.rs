@@ -71,6 +71,11 @@ impl Trial {
         }
     }
 
+    /// Replaces the predicted duration of a run that was just submitted, for traces that bring their own.
+    pub fn set_prediction(&mut self, run: RunId, duration_ms: u64) {
+        self.state.set_prediction(run, duration_ms);
+    }
+
     /// Makes one plan as if it were so late, and applies nothing of it.
     pub fn propose(&mut self, at_us: u64) -> Plan {
         self.planner.plan(&self.state, at_us)

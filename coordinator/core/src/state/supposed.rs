@@ -5,6 +5,17 @@ use crate::model::{RunId, RunPhase, WorkloadSpec};
 use std::sync::Arc;
 
 impl State {
+    /// Replaces the predicted duration of a queued run.
+    pub(crate) fn set_prediction(&mut self, id: RunId, duration_ms: u64) {
+        if self.derived.queues.place(id).is_some()
+            && let Some(run) = self.runs.get_mut(&id)
+        {
+            self.derived.queues.remove(run);
+            run.predicted_ms = Some(duration_ms);
+            self.file_anew(id);
+        }
+    }
+
     /// This state, had the waiting run `id` asked for `spec`, at its old place in the queue. The spec
     /// must be resolved ([`crate::policy::resolve`]). A run that does not wait, or is held, is left as it is.
     pub fn supposing(mut self, id: RunId, spec: WorkloadSpec) -> Self {

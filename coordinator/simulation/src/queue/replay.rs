@@ -520,6 +520,9 @@ impl Replay<'_> {
         let of = &self.trace.runs[run];
         let id = self.ask_for(of)?;
         self.live[run].id = id;
+        if let Some((id, predicted_us)) = id.zip(of.predicted_us) {
+            self.trial.set_prediction(id, predicted_us.div_ceil(1000));
+        }
         self.places.extend(id.map(|id| (id, run)));
         self.tallies[self.tenants[of.tenant.as_str()]].wait(of.gpus);
         if self.cluster.mode == Mode::Shared && unasked_gpus(of, self.node_gpus) > 0 {

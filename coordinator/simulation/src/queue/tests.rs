@@ -225,6 +225,27 @@ fn a_history_foretells_durations_where_the_pool_goes_by_them() {
 }
 
 #[test]
+fn the_pred_column_orders_the_queue() {
+    let cluster = cluster(
+        r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 1}], "tenants": {"x": {"quota": 1}}}"#,
+    );
+    let jobs = trace(
+        "job_id,submit,tenant,gpus,duration,pred\nfirst,0,x,1,10,\na,1,x,1,900,800\nb,2,x,1,60,70\n",
+    );
+    let settings = PoolSettings {
+        order: PoolOrder::ShortestPredicted,
+        ..LEAST_ATTAINED
+    };
+    let outcome = simulate(&jobs, &cluster, &Trace::default(), settings, &mut |_| {}).unwrap();
+    let ends: Vec<_> = outcome
+        .runs
+        .iter()
+        .map(|run| run.ended_us() / 1_000_000)
+        .collect();
+    assert_eq!(ends, [10, 970, 70]);
+}
+
+#[test]
 fn a_wrong_trace_is_refused_with_what_is_allowed() {
     let mut said = String::new();
     for rows in [

@@ -8,7 +8,7 @@ use std::io::{BufRead, Read};
 
 const NEEDED: [&str; 5] = ["job_id", "submit", "tenant", "gpus", "duration"];
 const HINT: &str =
-    "a trace has the columns job_id,submit,tenant,gpus,duration and optionally user,name";
+    "a trace has the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred";
 
 /// One run of a trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub struct TraceRun {
     pub duration_us: u64,
     /// Who submitted it and what it is called, where the trace says so: what a predictor groups by.
     pub kind: Option<String>,
+    /// The column `pred`: a predicted duration that replaces the platform's own.
+    pub predicted_us: Option<u64>,
 }
 
 /// Runs in the order of their file.
@@ -161,6 +163,9 @@ fn read_run<'a>(
             .filter(|gpus| *gpus > 0)
             .ok_or(("gpus", "a whole number of GPUs, 1 or more"))?,
         duration_us: positive("duration", cell("duration").unwrap_or_default())?,
+        predicted_us: cell("pred")
+            .map(|text| positive("pred", text))
+            .transpose()?,
         kind: match (cell("user"), cell("name")) {
             (None, None) => None,
             (user, name) => Some(format!(
