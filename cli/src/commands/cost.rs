@@ -85,6 +85,16 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
         Some(month) => zone.month(month.date(&zone, amounts::now_us())),
         None => window(client, &args.since, args.until.as_deref()).await?,
     };
+    // Without a given end, "now" is the platform's, whatever this machine's clock says.
+    let until_us = (args.month.is_some() || args.until.is_some()).then_some(until_us);
+    if let by @ ("month" | "day") = args.by.as_str() {
+        let tagged: CostReport = client
+            .get(&path(&format!("tag:{by}"), since_us, until_us))
+            .await?;
+        if tagged.rows.iter().any(|row| !row.key.is_empty()) {
+            printer.note(&format!("runs have a cost tag `{by}`, so this is --by tag:{by}; for dates use --by calendar:{by}"));
+        }
+    }
     if args.waste {
         let report: FromBooks<WasteReport> = client
             .get(&query("/v1/cost/waste", &args.by, since_us, until_us))
@@ -181,15 +191,15 @@ pub fn print<T: Serialize>(
 }
 
 /// Where a cost report is asked for.
-pub fn path(by: &str, since_us: u64, until_us: u64) -> String {
+pub fn path(by: &str, since_us: u64, until_us: Option<u64>) -> String {
     query("/v1/cost", by, since_us, until_us)
 }
 
-fn query(route: &str, by: &str, since_us: u64, until_us: u64) -> String {
+fn query(route: &str, by: &str, since_us: u64, until_us: Option<u64>) -> String {
     let query = [
         ("by", Some(by.to_owned())),
         ("since_us", Some(since_us.to_string())),
-        ("until_us", Some(until_us.to_string())),
+        ("until_us", until_us.map(|at_us| at_us.to_string())),
     ];
     with_query(route, &query)
 }

@@ -21,12 +21,44 @@ const DEFAULT_WINDOW_US: u64 = 7 * 24 * 3_600 * 1_000_000;
 #[serde(deny_unknown_fields)]
 pub struct CostQuery {
     /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run`, `month`, `day`, or the key
-    /// of a cost tag, also as `tag:KEY`. Absent: `team`.
+    /// of a cost tag, also as `tag:KEY`. A cost tag named `month` or `day` goes before the calendar, which is then
+    /// `calendar:month` or `calendar:day`. Absent: `team`.
     pub by: Option<String>,
     /// Start of the period. Absent: a week before its end.
     pub since_us: Option<u64>,
     /// End of the period. Absent: now.
     pub until_us: Option<u64>,
+}
+
+impl CostQuery {
+    /// Start and end of the period. A given end is exact, so that adjacent periods add up.
+    pub(super) fn period(&self, app: &App) -> Result<(u64, u64), ApiError> {
+        let (since_us, until_us) = window(self.since_us, self.until_us)?;
+        // After the clock was set back, the time of the log is ahead of it.
+        let latest = || until_us.max(app.driver.read(State::time_us));
+        Ok((since_us, self.until_us.unwrap_or_else(latest)))
+    }
+}
+
+/// What `by` means. In the first release `month` and `day` could only be cost tags, and they still are if a run of the
+/// period has such a tag.
+pub(super) async fn grouping(
+    app: &App,
+    by: &str,
+    period: (u64, u64),
+    tenants: Option<&BTreeSet<TenantName>>,
+) -> Result<CostBy, ApiError> {
+    if matches!(by, "month" | "day") {
+        let tag = CostBy::Tag(by.to_owned());
+        let (tagged, _) = held(app, tag.clone(), period, tenants).await?;
+        if tagged.rows().iter().any(|group| !group.key.is_empty()) {
+            return Ok(tag);
+        }
+    }
+    Ok(CostBy::in_zone(
+        by,
+        app.driver.read(|state| state.policy().time_zone.clone()),
+    ))
 }
 
 /// GET /v1/cost. Users see the costs of their own tenant, its administrators also those of the tenants below it, and
@@ -35,13 +67,12 @@ pub async fn cost(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,
 ) -> Result<Json<FromBooks<CostReport>>, ApiError> {
-    let (since_us, until_us) = window(query.since_us, query.until_us)?;
+    let (since_us, until_us) = query.period(&app)?;
     let by = query.by.unwrap_or_else(|| "team".to_owned());
     let tenants = identity.reads();
     let window = (since_us, until_us);
-    let zone = app.driver.read(|state| state.policy().time_zone.clone());
-    let (report, currency) =
-        held(&app, CostBy::in_zone(&by, zone), window, tenants.as_ref()).await?;
+    let grouping = grouping(&app, &by, window, tenants.as_ref()).await?;
+    let (report, currency) = held(&app, grouping, window, tenants.as_ref()).await?;
     let report = CostReport {
         by,
         since_us,
@@ -86,7 +117,7 @@ pub(super) async fn held(
     (since_us, until_us): (u64, u64),
     tenants: Option<&BTreeSet<TenantName>>,
 ) -> Result<(coordinator_tracking::CostReport, String), ApiError> {
-    let (unstored, currency, until_us) = read_state(app, until_us);
+    let (unstored, currency) = read_state(app);
     let reading = app
         .tracking
         .cost(by, since_us, until_us, unstored.through, tenants);
@@ -97,21 +128,13 @@ pub(super) async fn held(
     Ok((report, currency))
 }
 
-/// What a report needs from the replicated state: its rows, the currency, and the effective end of the period.
-pub(super) fn read_state(app: &App, until_us: u64) -> (Unstored, String, u64) {
+/// What a report needs from the replicated state: its rows and the currency.
+pub(super) fn read_state(app: &App) -> (Unstored, String) {
     let now_us = crate::now_us();
     app.driver.read(|state| {
-        let (policy, log_us) = (state.policy(), state.time_us());
-        // Midnight is meant exactly, even if it has only just passed.
-        let is_midnight = policy.time_zone.day(until_us).0 == until_us;
         (
-            Unstored::of(state, now_us.max(log_us)),
-            policy.currency.clone(),
-            if is_midnight {
-                until_us
-            } else {
-                or_latest(until_us, now_us, log_us)
-            },
+            Unstored::of(state, now_us.max(state.time_us())),
+            state.policy().currency.clone(),
         )
     })
 }
@@ -156,17 +179,6 @@ impl Unstored {
     }
 }
 
-/// End of a period. If it lies in the present, everything up to the time of the log counts: after the clock was set
-/// back, that time is ahead of the clock.
-fn or_latest(until_us: u64, now_us: u64, log_us: u64) -> u64 {
-    // The caller's clock may differ a little.
-    const NOW_WITHIN_US: u64 = 60 * 1_000_000;
-    match until_us.saturating_add(NOW_WITHIN_US) >= now_us {
-        true => until_us.max(log_us),
-        false => until_us,
-    }
-}
-
 pub(super) fn row(total: &CostTotal) -> CostRow {
     let cost_micro = u64::try_from(total.cost_micro).unwrap_or(u64::MAX);
     CostRow {
@@ -175,24 +187,5 @@ pub(super) fn row(total: &CostTotal) -> CostRow {
         gpu_us: whole_gpu_us(total.gpu_milli_us),
         cost_micro,
         cost: exact_amount(cost_micro),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_report_until_now_has_what_is_ahead_of_a_clock_that_was_set_back() {
-        const HOUR_US: u64 = 3_600_000_000;
-        let now_us = 10 * HOUR_US;
-        for (until_us, log_us, end_us) in [
-            (now_us, now_us - 5, now_us),
-            (now_us, 90 * HOUR_US, 90 * HOUR_US),
-            (now_us - 1_000_000, 90 * HOUR_US, 90 * HOUR_US),
-            (now_us - HOUR_US, 90 * HOUR_US, now_us - HOUR_US),
-        ] {
-            assert_eq!(or_latest(until_us, now_us, log_us), end_us);
-        }
     }
 }

@@ -7,7 +7,7 @@ use super::error::ApiError;
 use axum::Json;
 use axum::extract::Query;
 use coordinator_core::model::{LedgerRow, RunId, TenantName};
-use coordinator_tracking::{CostBy, CostReport, CostTotal};
+use coordinator_tracking::{CostReport, CostTotal};
 use platform_proto::http::{FromBooks, GpuCost, WasteReport, WasteRow};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +16,14 @@ pub async fn waste(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,
 ) -> Result<Json<FromBooks<WasteReport>>, ApiError> {
-    let (since_us, until_us) = cost::window(query.since_us, query.until_us)?;
+    let (since_us, until_us) = query.period(&app)?;
     let by = query.by.unwrap_or_else(|| "team".to_owned());
     let tenants = identity.reads();
-    let zone = app.driver.read(|state| state.policy().time_zone.clone());
-    let (unstored, currency, end_us) = cost::read_state(&app, until_us);
+    let grouping = cost::grouping(&app, &by, (since_us, until_us), tenants.as_ref()).await?;
+    let (unstored, currency) = cost::read_state(&app);
     let saved = checkpoint_times(&app, since_us, tenants.as_ref()).await?;
 
-    let mut billed = CostReport::new(CostBy::in_zone(&by, zone), since_us, end_us);
+    let mut billed = CostReport::new(grouping, since_us, until_us);
     // Indexed by `Waste`.
     let mut parts: [CostReport; 4] = std::array::from_fn(|_| billed.clone());
     let mut add = |row: &LedgerRow| {
@@ -44,7 +44,7 @@ pub async fn waste(
     let stored = app
         .tracking
         .ledger(
-            (since_us, end_us),
+            (since_us, until_us),
             unstored.through,
             tenants.as_ref(),
             &mut add,

@@ -37,12 +37,12 @@ impl CostBy {
         }
     }
 
-    /// As [`Self::new`], and `month` or `day`. `tag:KEY` is a cost tag whatever its key.
+    /// As [`Self::new`], and `month` or `day`, also after `calendar:`. `tag:KEY` is a cost tag whatever its key.
     pub fn in_zone(by: &str, zone: Zone) -> Self {
         match (by, by.strip_prefix("tag:")) {
             (_, Some(key)) => Self::Tag(key.to_owned()),
-            ("month", _) => Self::Month(zone),
-            ("day", _) => Self::Day(zone),
+            ("month" | "calendar:month", _) => Self::Month(zone),
+            ("day" | "calendar:day", _) => Self::Day(zone),
             _ => Self::new(by),
         }
     }

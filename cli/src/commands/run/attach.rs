@@ -155,12 +155,7 @@ async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     );
     let team = ended.spec.tags.get("team");
     let now_us = amounts::now_us();
-    // Thirty days back, and a little ahead: the server's clock is not ours.
-    let cost_path = cost::path(
-        "team",
-        now_us.saturating_sub(30 * 86_400_000_000),
-        now_us + 60_000_000,
-    );
+    let cost_path = cost::path("team", now_us.saturating_sub(30 * 86_400_000_000), None);
     loop {
         let (run, tracked, report) = futures::join!(
             hurried.get::<RunView>(&run_path),
