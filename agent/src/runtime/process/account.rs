@@ -341,6 +341,9 @@ fn programs(home: &Path, path: &OsStr) -> Vec<PathBuf> {
         let Ok(folder) = folder.canonicalize() else {
             continue;
         };
+        for python in ["python3", "python"] {
+            found.extend(installations(&folder.join(python)));
+        }
         let around = folder.parent().unwrap_or(&folder);
         if !folder.starts_with(home) || folder == home {
             continue;
@@ -349,15 +352,49 @@ fn programs(home: &Path, path: &OsStr) -> Vec<PathBuf> {
         if around != home && around != local && BESIDE_PROGRAMS.iter().any(|name| has(name)) {
             found.push(around.to_owned());
         }
-        // A link in it may lead to a Python of its own elsewhere.
-        let python = folder.join("python3").canonicalize().ok();
-        let python =
-            python.filter(|python| python.starts_with(home) && !python.starts_with(&folder));
-        found.extend(python.and_then(|python| Some(python.parent()?.parent()?.to_owned())));
         found.push(folder);
     }
     found.push(local.join("lib"));
-    found.retain(|folder| folder != home && *folder != local);
+    found.retain(|folder| folder.starts_with(home) && folder != home && *folder != local);
+    found.sort();
+    found.dedup();
+    found
+}
+
+/// The installations that a Python leads to: by each of its links, or as the base of its virtual environment.
+fn installations(python: &Path) -> Vec<PathBuf> {
+    const MAX_LINKS: usize = 40;
+    let follow = |link: &PathBuf| Some(link.parent()?.join(fs::read_link(link).ok()?));
+    let targets = std::iter::successors(Some(python.to_owned()), follow)
+        .skip(1)
+        .take(MAX_LINKS);
+    let settings = fs::read_to_string(python.with_file_name("../pyvenv.cfg")).unwrap_or_default();
+    let base = settings
+        .lines()
+        .find_map(|line| line.strip_prefix("home = "))
+        .map(PathBuf::from);
+    let mut found = Vec::new();
+    for bin in targets
+        .filter_map(|target| target.parent().map(Path::to_owned))
+        .chain(base)
+    {
+        let Some(prefix) = bin
+            .parent()
+            .filter(|_| Some(bin.as_path()) != python.parent())
+        else {
+            continue;
+        };
+        // uv links `cpython-3.12` to `cpython-3.12.7`, and a link is visible only with its folder.
+        let versions = prefix.parent().filter(|folder| {
+            prefix.is_symlink() && (folder.ends_with("python") || folder.ends_with("versions"))
+        });
+        found.extend(
+            [bin.as_path(), prefix]
+                .into_iter()
+                .chain(versions)
+                .filter_map(|folder| folder.canonicalize().ok()),
+        );
+    }
     found
 }
 
@@ -402,11 +439,41 @@ mod tests {
             ".local/bin",
             ".local/lib",
             ".local/share/uv/python/3.12",
+            ".local/share/uv/python/3.12/bin",
             ".pyenv",
             ".pyenv/shims",
             "bin",
         ];
         assert_eq!(found, expected.map(at));
+    }
+
+    #[test]
+    fn a_virtual_environment_outside_the_home_opens_its_base_python() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().canonicalize().unwrap().join(path);
+        for folder in ["home/uv/python/3.12.7/bin", "linked/bin", "copied/bin"] {
+            fs::create_dir_all(at(folder)).unwrap();
+        }
+        symlink("3.12.7", at("home/uv/python/3.12")).unwrap();
+        symlink(
+            at("home/uv/python/3.12/bin/python3"),
+            at("linked/bin/python"),
+        )
+        .unwrap();
+        fs::write(
+            at("copied/pyvenv.cfg"),
+            format!("home = {}\n", at("home/uv/python/3.12.7/bin").display()),
+        )
+        .unwrap();
+        for (environment, opened) in [
+            ("linked/bin", "home/uv/python"),
+            ("copied/bin", "home/uv/python/3.12.7"),
+        ] {
+            assert_eq!(
+                programs(&at("home"), at(environment).as_os_str())[..2],
+                [at("home/.local/lib"), at(opened)]
+            );
+        }
     }
 
     #[test]
