@@ -10,7 +10,6 @@ from typing import Any
 
 import numpy as np
 import torch
-import yaml
 from transformers import (
     AutoModelForSequenceClassification,
     AutoTokenizer,
@@ -25,11 +24,34 @@ from transformers import (
 )
 
 import engineersofai_platform as platform
-from dataset import DataError, Row, read_rows, split
+from dataset import Row, read_rows, split
+from engineersofai_platform import config as setting
 
 FOLDER = Path(__file__).resolve().parent
+# What config.yaml must contain. Declare your own settings here too.
+SETTINGS = {
+    "project_name": setting.MODEL_NAME,
+    "model_name": setting.TEXT,
+    "dataset_path": setting.TEXT,
+    "text_column": setting.TEXT,
+    "label_column": setting.TEXT,
+    "num_labels": setting.integer(2),
+    "epochs": setting.integer(1),
+    "batch_size": setting.integer(1),
+    "learning_rate": setting.number(0, 1),
+    "max_tokens": setting.integer(3),
+    "seed": setting.SEED,
+}
 CHECKPOINT_SECONDS = 600
-LOGGED = {"loss", "learning_rate", "eval_loss", "eval_accuracy", "eval_f1_macro"}
+LOGGED = {
+    "loss",
+    "learning_rate",
+    "eval_loss",
+    "eval_accuracy",
+    "eval_f1_macro",
+    "eval_min_class_recall",
+    "eval_largest_class_share",
+}
 
 
 class Reporter(TrainerCallback):
@@ -72,7 +94,15 @@ def measure(prediction: EvalPrediction) -> dict[str, float]:
     for label in np.union1d(answers, labels):
         hits = np.sum((answers == label) & (labels == label))
         scores.append(2 * hits / (np.sum(answers == label) + np.sum(labels == label)))
-    return {"accuracy": float(np.mean(answers == labels)), "f1_macro": float(np.mean(scores))}
+    return {
+        "accuracy": float(np.mean(answers == labels)),
+        "f1_macro": float(np.mean(scores)),
+        # The quality gate of a deployment reads these two.
+        "min_class_recall": min(
+            float(np.mean(answers[labels == one] == one)) for one in set(labels)
+        ),
+        "largest_class_share": float(np.bincount(labels).max() / len(labels)),
+    }
 
 
 def encode(rows: list[Row], tokenizer: Any, label_ids: dict[str, int]) -> list[dict[str, Any]]:
@@ -82,14 +112,14 @@ def encode(rows: list[Row], tokenizer: Any, label_ids: dict[str, int]) -> list[d
 
 
 def main() -> None:
-    config = yaml.safe_load((FOLDER / "config.yaml").read_text(encoding="utf-8"))
+    config = setting.read(FOLDER / "config.yaml", SETTINGS)
     config.update(platform.sweep_parameters())
     path = FOLDER / Path(config["dataset_path"]).expanduser()
     rows = read_rows(path, config["text_column"], config["label_column"])
     labels = sorted({row.label for row in rows})
     if len(labels) != config["num_labels"] or len(labels) < 2:
         some = ", ".join(labels[:10]) + (", ..." if len(labels) > 10 else "")
-        raise DataError(
+        raise platform.PlatformError(
             f"num_labels is {config['num_labels']}, and {path} has {len(labels)} labels ({some}); "
             "correct config.yaml or the data"
         )
@@ -158,5 +188,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except DataError as error:
+    except platform.PlatformError as error:
         sys.exit(f"error: {error}")

@@ -6,23 +6,39 @@ import json
 import sys
 from pathlib import Path
 
-import yaml
-
 import engineersofai_platform as platform
-from dataset import DatasetError, read_interactions
+from dataset import read_interactions
+from engineersofai_platform import config as setting
 from evaluate import compute_metrics
 from recommender import Recommender
 
 FOLDER = Path(__file__).resolve().parent
+# What config.yaml must contain. Declare your own settings here too.
+SETTINGS = {
+    "project_name": setting.MODEL_NAME,
+    "dataset_path": setting.TEXT,
+    "user_column": setting.TEXT,
+    "item_column": setting.TEXT,
+    "time_column": setting.TEXT,
+    "column_types": setting.TEXT_MAPPING,
+    "missing_values": setting.TEXT_LIST,
+    "recommendations": setting.integer(1),
+    "candidates": setting.integer(1),
+    "recommend_again": setting.BOOLEAN,
+    "test_share": setting.number(0, 1),
+    "seed": setting.SEED,
+}
 
 
 def main() -> None:
-    config = yaml.safe_load((FOLDER / "config.yaml").read_text(encoding="utf-8"))
+    config = setting.read(FOLDER / "config.yaml", SETTINGS)
     users, items, times = read_interactions(
-        FOLDER / config["dataset_path"],
+        FOLDER / Path(config["dataset_path"]).expanduser(),
         config["user_column"],
         config["item_column"],
         config["time_column"],
+        config["column_types"],
+        config["missing_values"],
     )
     model = Recommender(
         recommendations=config["recommendations"],
@@ -59,5 +75,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except DatasetError as error:
+    except platform.PlatformError as error:
         sys.exit(f"error: {error}")

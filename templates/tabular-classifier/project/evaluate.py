@@ -10,6 +10,7 @@ from sklearn.metrics import (
     classification_report,
     confusion_matrix,
     log_loss,
+    recall_score,
     roc_auc_score,
 )
 from sklearn.pipeline import Pipeline
@@ -28,6 +29,7 @@ def compute_metrics(model: Pipeline, rows: pd.DataFrame, labels: pd.Series) -> d
         "test_balanced_accuracy": balanced_accuracy_score(labels, predicted),
         "test_roc_auc": roc_auc_score(labels, scores, multi_class="ovr", labels=model.classes_),
         "test_log_loss": log_loss(labels, probabilities, labels=model.classes_),
+        "test_min_class_recall": recall_score(labels, predicted, average=None).min(),
         "largest_class_share": labels.value_counts(normalize=True).max(),
     }
 

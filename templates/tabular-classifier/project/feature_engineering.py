@@ -1,6 +1,7 @@
-"""Converts the raw columns of a table into features for gradient boosting.
+"""Converts the columns of a table into features for gradient boosting.
 
-The registered model contains this step, so it is asked with rows as they are in the CSV file.
+The registered model contains this step. Numbers and dates arrive parsed: by the CSV reader in
+training, and by the model's signature in a request.
 """
 
 from __future__ import annotations
@@ -8,11 +9,9 @@ from __future__ import annotations
 from itertools import combinations
 
 import pandas as pd
-from pandas.api.types import is_datetime64_any_dtype, is_numeric_dtype
+from pandas.api.types import is_numeric_dtype
 from sklearn.base import BaseEstimator, TransformerMixin
 
-DATE_FORMATS = ("ISO8601", "%d.%m.%Y", "%d.%m.%Y %H:%M", "%d/%m/%Y", "%m/%d/%Y", "%m/%d/%Y %H:%M")
-DATE_PATTERN = r"\s*\d{1,4}[-/.]\d{1,2}[-/.]\d{1,4}"
 OTHER = "(other)"
 
 
@@ -25,31 +24,38 @@ class Features(TransformerMixin, BaseEstimator):
     - Columns with one value, or with another text in nearly every row, are left out.
 
     Args:
+        dates: Columns with dates in ISO 8601.
         max_categories: Most categories of a column; gradient boosting takes up to 254.
         min_rows: Rows that a text needs in the training data to be a category of its own.
     """
 
-    def __init__(self, max_categories: int = 100, min_rows: int = 5) -> None:
+    def __init__(
+        self, dates: tuple[str, ...] = (), max_categories: int = 100, min_rows: int = 5
+    ) -> None:
+        self.dates = dates
         self.max_categories = max_categories
         self.min_rows = min_rows
 
     def fit(self, table: pd.DataFrame, labels: object = None) -> Features:
         self.numbers_: list[str] = []
-        self.dates_: dict[str, str] = {}
+        self.dates_: list[str] = []
+        self.unused_: dict[str, str] = {}
         self.categories_: dict[str, list[str]] = {}
         for name in table.columns:
             values = table[name].dropna()
             if values.nunique() < 2:
-                continue
-            if is_numeric_dtype(values):
+                self.unused_[name] = "it has fewer than two different values"
+            elif is_numeric_dtype(values):
                 self.numbers_.append(name)
-            elif date_format := find_date_format(values):
-                self.dates_[name] = date_format
+            elif name in self.dates:
+                self.dates_.append(name)
             else:
                 counts = values.astype(str).value_counts()
                 frequent = counts[counts >= self.min_rows].head(self.max_categories)
                 if frequent.sum() >= len(values) / 10:
                     self.categories_[name] = sorted(frequent.index)
+                else:
+                    self.unused_[name] = "it is text that rarely repeats"
         if not (self.numbers_ or self.dates_ or self.categories_):
             raise ValueError(
                 "no column has numbers, dates or repeated text, so nothing can be learned"
@@ -59,9 +65,9 @@ class Features(TransformerMixin, BaseEstimator):
     def transform(self, table: pd.DataFrame) -> pd.DataFrame:
         features = {name: table[name].astype(float) for name in self.numbers_}
         days = {}
-        for name, date_format in self.dates_.items():
-            moments = read_dates(table[name], date_format)
-            days[name] = (moments - pd.Timestamp(0, tz="UTC")) / pd.Timedelta(days=1)
+        for name in self.dates_:
+            moments = pd.to_datetime(table[name], format="ISO8601", utc=True)
+            days[name] = (moments - pd.Timestamp("1970-01-01", tz="UTC")) / pd.Timedelta(days=1)
             features[name] = days[name]
             features[f"{name} month"] = moments.dt.month.astype(float)
             features[f"{name} weekday"] = moments.dt.day_of_week.astype(float)
@@ -72,21 +78,3 @@ class Features(TransformerMixin, BaseEstimator):
             text = text.where(text.isin(known) | text.isna(), OTHER)
             features[name] = text.astype(pd.CategoricalDtype([*known, OTHER]))
         return pd.DataFrame(features, index=table.index)
-
-
-def find_date_format(values: pd.Series) -> str | None:
-    """The first format that reads at least 95 % of the values."""
-    if is_datetime64_any_dtype(values):
-        return DATE_FORMATS[0]
-    sample = values.head(1000).astype(str)
-    if sample.str.match(DATE_PATTERN).mean() < 0.95:
-        return None
-    for date_format in DATE_FORMATS:
-        if read_dates(sample, date_format).notna().mean() >= 0.95:
-            return date_format
-    return None
-
-
-def read_dates(values: pd.Series, date_format: str) -> pd.Series:
-    """Moments in UTC; what is no date counts as missing."""
-    return pd.to_datetime(values, format=date_format, errors="coerce", utc=True)

@@ -5,17 +5,31 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-import yaml
 from sklearn.ensemble import HistGradientBoostingClassifier
 from sklearn.model_selection import ParameterSampler, cross_val_score, train_test_split
 from sklearn.pipeline import Pipeline
 
 import engineersofai_platform as platform
-from dataset import DatasetError, read_dataset
+from dataset import read_dataset
+from engineersofai_platform import config as setting
 from evaluate import compute_metrics, write_report
 from feature_engineering import Features
 
 FOLDER = Path(__file__).resolve().parent
+# What config.yaml must contain. Declare your own settings here too.
+SETTINGS = {
+    "project_name": setting.MODEL_NAME,
+    "dataset_path": setting.TEXT,
+    "target_column": setting.TEXT,
+    "ignored_columns": setting.TEXT_LIST,
+    "column_types": setting.TEXT_MAPPING,
+    "missing_values": setting.TEXT_LIST,
+    "balance_classes": setting.BOOLEAN,
+    "test_share": setting.number(0, 1),
+    "trials": setting.integer(1),
+    "seed": setting.SEED,
+}
+FOLDS = 3
 SEARCH_SPACE = {
     "classifier__learning_rate": [0.02, 0.05, 0.1],
     "classifier__max_iter": [50, 100, 200],
@@ -26,21 +40,37 @@ SEARCH_SPACE = {
 
 
 def main() -> None:
-    config = yaml.safe_load((FOLDER / "config.yaml").read_text(encoding="utf-8"))
+    config = setting.read(FOLDER / "config.yaml", SETTINGS)
     seed = config["seed"]
-    rows, labels = read_dataset(
-        FOLDER / config["dataset_path"], config["target_column"], config["ignored_columns"]
+    table, labels = read_dataset(
+        FOLDER / Path(config["dataset_path"]).expanduser(),
+        config["target_column"],
+        config["ignored_columns"],
+        config["column_types"],
+        config["missing_values"],
     )
+    rows = table.to_pandas()
+    rarest, share = labels.value_counts().min(), config["test_share"]
+    if rarest * share < 1 or rarest * (1 - share) < FOLDS:
+        raise platform.PlatformError(
+            f"test_share is {share}, which leaves too few of the {rarest} rows of the rarest class "
+            "for testing or for training; use a value such as 0.2"
+        )
     train_x, test_x, train_y, test_y = train_test_split(
-        rows, labels, test_size=config["test_share"], stratify=labels, random_state=seed
+        rows, labels, test_size=share, stratify=labels, random_state=seed
     )
+    features = Features(dates=tuple(name for name in rows if table.formats[name].kind == "date"))
+    for name, reason in features.fit(train_x).unused_.items():
+        print(f"the model does not use {name}: {reason}")
     model = Pipeline(
         [
-            ("features", Features()),
+            ("features", features),
             (
                 "classifier",
                 HistGradientBoostingClassifier(
-                    categorical_features="from_dtype", random_state=seed
+                    categorical_features="from_dtype",
+                    class_weight="balanced" if config["balance_classes"] else None,
+                    random_state=seed,
                 ),
             ),
         ]
@@ -51,7 +81,7 @@ def main() -> None:
         trials = list(ParameterSampler(SEARCH_SPACE, config["trials"], random_state=seed))
         for number, settings in enumerate(trials, 1):
             model.set_params(**settings)
-            scores = cross_val_score(model, train_x, train_y, cv=3, scoring="neg_log_loss")
+            scores = cross_val_score(model, train_x, train_y, cv=FOLDS, scoring="neg_log_loss")
             results.append(-scores.mean())
             print(f"trial {number}/{len(trials)}  log loss {results[-1]:.4f}", flush=True)
             run.log_metrics({"validation_log_loss": results[-1]}, step=number)
@@ -65,6 +95,12 @@ def main() -> None:
         report = write_report(model, test_x, test_y, seed)
         print("\n".join(f"{name:<24} {value:.4f}" for name, value in metrics.items()))
         print(f"\n{report}\n")
+        beats_baseline = metrics["test_accuracy"] > metrics["largest_class_share"]
+        if not beats_baseline or metrics["test_min_class_recall"] == 0:
+            print(
+                "warning: the accuracy does not qualify this model for production: it must exceed "
+                "largest_class_share, and no class may have recall 0; see README.md, Rare classes"
+            )
         most_complete = test_x.isna().sum(axis=1).sort_values(kind="stable").index[:3]
         example = test_x.loc[most_complete]
         (FOLDER / "report.txt").write_text(report, encoding="utf-8")
@@ -75,7 +111,7 @@ def main() -> None:
         # Drift can only be told from the distribution of at least 100 rows.
         reference = train_x if len(train_x) >= 100 else None
         version = run.register_model(
-            model, config["project_name"], example=example, reference=reference
+            model, config["project_name"], example=table.example(example), reference=reference
         )
         print(f"registered {version.name} version {version.version or 'pending'}")
 
@@ -83,5 +119,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except DatasetError as error:
+    except platform.PlatformError as error:
         sys.exit(f"error: {error}")

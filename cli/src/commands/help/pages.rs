@@ -20,6 +20,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "adoption.md" = OTHERS,
     "concepts.md" = OTHERS,
     "costs.md" = USERS,
+    "csv.md" = OTHERS,
     "finance.md" = OTHERS,
     "getting-started.md" = USERS,
     "install.md" = OTHERS,

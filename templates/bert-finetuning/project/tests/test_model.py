@@ -7,7 +7,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from dataset import DataError, Row, read_rows, split
+from dataset import Row, read_rows, split
+from engineersofai_platform.tables import TableError
 
 ROWS = [Row("Where is my parcel; it is late?", "delivery"), Row("Züge, Busse", "other")]
 FORMATS = {
@@ -17,8 +18,8 @@ FORMATS = {
     '{"text": "Züge, Busse", "label": "other"}\n',
 }
 FAULTS = {
-    "": "no row with a text and a label",
-    "message,label\nhello,other\n": "no column 'text', only message, label",
+    "": "has no rows",
+    "message,label\nhello,other\n": "no column 'text'; its columns are message, label",
     '{"text": "hello", "label": "other"}\nhello\n': "line 2 .* is not a JSON object",
 }
 
@@ -37,7 +38,7 @@ class DataTest(unittest.TestCase):
 
     def test_says_what_is_wrong(self) -> None:
         for content, message in FAULTS.items():
-            with self.subTest(message), self.assertRaisesRegex(DataError, message):
+            with self.subTest(message), self.assertRaisesRegex(TableError, message):
                 self.read(content)
 
     def test_split_keeps_the_share_of_each_label(self) -> None:

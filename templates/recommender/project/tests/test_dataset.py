@@ -2,13 +2,14 @@
 
 import tempfile
 import unittest
-from importlib.util import find_spec
 from pathlib import Path
 
-ROWS = [(f"u{number % 25}", number % 40, 250 - number) for number in range(250)]
+from dataset import read_interactions
+from engineersofai_platform.tables import TableError
+
+ROWS = [(f"u{number % 25}", number % 40, 1_700_000_000 - number) for number in range(250)]
 
 
-@unittest.skipIf(find_spec("pandas") is None, "a served model has no pandas, and reads no files")
 class DatasetTest(unittest.TestCase):
     def setUp(self) -> None:
         folder = tempfile.TemporaryDirectory()
@@ -16,8 +17,6 @@ class DatasetTest(unittest.TestCase):
         self.path = Path(folder.name) / "table.csv"
 
     def read(self, text: str, encoding: str = "utf-8") -> tuple:
-        from dataset import read_interactions
-
         self.path.write_text(text, encoding=encoding)
         return read_interactions(self.path, "user", "item", "time")
 
@@ -28,18 +27,21 @@ class DatasetTest(unittest.TestCase):
         self.assertEqual(items.dtype.kind, "i")
         self.assertTrue((times[1:] >= times[:-1]).all())
 
-    def test_what_cannot_be_used_is_refused(self) -> None:
-        from dataset import DatasetError
+    def test_leading_zeros_and_compact_dates(self) -> None:
+        lines = ["user,item,time", *(f"{user},{item:04},20250131" for user, item, _ in ROWS)]
+        _, items, times = self.read("\n".join(lines))
+        self.assertEqual((items[1], str(times[1])), ("0001", "2025-01-31T00:00:00"))
 
+    def test_what_cannot_be_used_is_refused(self) -> None:
         good = "user,item,time\n" + "\n".join(f"{user},{item},2025-01-01" for user, item, _ in ROWS)
         cases = {
             "": "has no rows",
             good.replace("time", "day"): "its columns are user, item, day",
-            good[:100]: "complete interactions; give at least 200",
-            good.replace("2025-01-01", "soon", 1): "has 'soon', which is no date",
+            "\n".join(good.splitlines()[:5]): "complete interactions; give at least 200",
+            good.replace("2025-01-01", "soon", 1): "has 'soon', which must be a date",
         }
         for text, message in cases.items():
-            with self.subTest(message), self.assertRaisesRegex(DatasetError, message):
+            with self.subTest(message), self.assertRaisesRegex(TableError, message):
                 self.read(text)
 
 

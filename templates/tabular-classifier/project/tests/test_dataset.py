@@ -4,7 +4,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from dataset import DatasetError, read_dataset
+from dataset import read_dataset
+from engineersofai_platform.tables import TableError
 
 ROWS = [("1.5", "red", "yes"), ("2", "blue", "no")] * 10
 
@@ -23,15 +24,20 @@ class DatasetTest(unittest.TestCase):
         self.write("\n".join(lines), encoding="utf-8-sig")
         rows, labels = read_dataset(self.path, "sold")
         self.assertEqual(list(rows.columns), ["size", "color"])
-        self.assertEqual(rows["size"].sum(), 35.0)
+        self.assertEqual(sum(rows.columns["size"]), 35.0)
         self.assertEqual(set(labels), {"yes", "no"})
 
     def test_rows_without_a_target_are_left_out(self) -> None:
         self.write("size,sold\n" + "1,1\n2,0\n3,\n" * 10)
         rows, labels = read_dataset(self.path, "sold")
-        self.assertEqual(len(rows), 20)
+        self.assertEqual(len(rows.to_pandas()), 20)
         self.assertEqual(labels.tolist()[:2], [1, 0])
         self.assertEqual(labels.dtype.kind, "i")
+
+    def test_none_is_a_class(self) -> None:
+        self.write("speed,injury\n" + "1,None\n2,Severe\n" * 10)
+        _, labels = read_dataset(self.path, "injury")
+        self.assertEqual(labels.tolist(), ["None", "Severe"] * 10)
 
     def test_what_cannot_be_used_is_refused(self) -> None:
         good = "size,sold\n" + "1,yes\n2,no\n" * 10
@@ -46,9 +52,9 @@ class DatasetTest(unittest.TestCase):
         for text, message in cases.items():
             with self.subTest(message):
                 self.write(text)
-                with self.assertRaisesRegex(DatasetError, message):
+                with self.assertRaisesRegex(TableError, message):
                     read_dataset(self.path, "sold")
-        with self.assertRaisesRegex(DatasetError, "No such file"):
+        with self.assertRaisesRegex(TableError, "no such file"):
             read_dataset(self.path.with_name("other.csv"), "sold")
 
 

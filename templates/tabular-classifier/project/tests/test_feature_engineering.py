@@ -11,7 +11,7 @@ TABLE = pd.DataFrame(
         "id": [f"C-{number}" for number in range(40)],
         "age": [20.0, None, 40.0, 60.0] * 10,
         "ordered": ["2025-01-01", "2025-02-01"] * 20,
-        "delivered": ["03.01.2025", "04.02.2025"] * 20,
+        "delivered": ["2025-01-03", "2025-02-04"] * 20,
         "color": ["red", "blue", None, "red"] * 10,
         "constant": ["same"] * 40,
     }
@@ -20,12 +20,13 @@ TABLE = pd.DataFrame(
 
 class FeaturesTest(unittest.TestCase):
     def setUp(self) -> None:
-        self.features = Features().fit(TABLE)
+        self.features = Features(dates=("ordered", "delivered")).fit(TABLE)
 
     def test_numbers_dates_and_categories_are_told_apart(self) -> None:
         self.assertEqual(self.features.numbers_, ["age"])
         self.assertEqual(list(self.features.dates_), ["ordered", "delivered"])
         self.assertEqual(self.features.categories_, {"color": ["blue", "red"]})
+        self.assertEqual(list(self.features.unused_), ["id", "constant"])
 
     def test_days_between_two_dates(self) -> None:
         days = self.features.transform(TABLE)["days from ordered to delivered"]

@@ -1,0 +1,150 @@
+"""Splits a CSV file into named columns of text: finds its encoding, separator and header."""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import io
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Optional
+
+from .._errors import PlatformError
+
+# The first wins a tie: cells of a file with semicolons often contain commas, but rarely the reverse.
+SEPARATORS = "\t;,|"
+SAMPLE_ROWS = 50
+SAMPLE_CHARACTERS = 1 << 20
+
+
+class TableError(PlatformError):
+    """The data cannot be used as it is; the message says what to change."""
+
+
+@dataclass
+class Sheet:
+    """The cells of a file by column, and the line of each row."""
+
+    source: str
+    separator: str
+    columns: dict[str, list[str]]
+    lines: list[int]
+    notes: list[str]
+
+    def find(self, name: str) -> Optional[str]:
+        """The column with this name, or the only one that differs from it in case or spacing."""
+        if name in self.columns:
+            return name
+        similar = [other for other in self.columns if _folded(other) == _folded(name)]
+        return similar[0] if len(similar) == 1 else None
+
+    def require(self, name: str) -> str:
+        """Like `find`, but a missing column is an error."""
+        found = self.find(name)
+        if found is None:
+            raise TableError(f"{self.source} has no column {name!r}; its columns are {', '.join(self.columns)}")
+        return found
+
+    def locate(self, name: str, cell: str) -> str:
+        """The start of an error message about a cell."""
+        line = self.lines[self.columns[name].index(cell)]
+        return f"line {line} of {self.source}: the column {name!r} has {cell.strip()[:60]!r}"
+
+
+def _folded(name: str) -> str:
+    return re.sub(r"[\s_]+", "_", name.strip().casefold())
+
+
+def decode(content: bytes, source: str) -> str:
+    """UTF-8, or UTF-16 with a byte order mark. Other encodings cannot be told apart, so they are rejected."""
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    if b"\0" in content and not is_utf16:
+        raise TableError(f"{source} is not a text file; unpack it, or save it as CSV in UTF-8")
+    try:
+        return content.decode("utf-16" if is_utf16 else "utf-8-sig")
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        raise TableError(f"line {line} of {source} is not UTF-8 text; save it as CSV in UTF-8") from None
+
+
+def _rows(text: str, separator: str, source: str, strict: bool) -> Iterator[tuple[int, list[str]]]:
+    """The rows that are not empty, each with its first line."""
+    csv.field_size_limit(2**31 - 1)
+    reader = csv.reader(io.StringIO(text, newline=None), delimiter=separator, strict=strict)
+    line = 1
+    try:
+        for row in reader:
+            if any(map(str.strip, row)):
+                yield line, row
+            line = reader.line_num + 1
+    except csv.Error as error:
+        raise TableError(
+            f"line {line} of {source} is not valid CSV ({error}); close each quote, and double those inside a cell"
+        ) from None
+
+
+def _layout(text: str, separators: str, expected: Sequence[str]) -> tuple[str, int]:
+    """The separator and the number of rows above the header, which is known by its names or else by its width."""
+    wanted = set(map(_folded, expected))
+    candidates = []
+    for separator in separators:
+        rows = [row for _, row in islice(_rows(text[:SAMPLE_CHARACTERS], separator, "", False), SAMPLE_ROWS)]
+        if not rows:
+            continue
+        matches = [len(wanted.intersection(map(_folded, row))) for row in rows]
+        width = Counter(map(len, rows)).most_common(1)[0][0]
+        # Without known names, only rows of one cell above a table of three or more columns are taken for a title.
+        filled = (at for at, row in enumerate(rows) if width < 3 or sum(bool(cell.strip()) for cell in row) > 1)
+        at = matches.index(max(matches)) if any(matches) else next(filled, 0) if wanted else 0
+        width = len(rows[at])
+        regular = sum(len(row) == width for row in rows[at:])
+        candidates.append(((matches[at], width > 1, regular, width), separator, at))
+    if not candidates:
+        return ",", 0
+    return max(candidates, key=lambda candidate: candidate[0])[1:]
+
+
+def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool = True) -> Sheet:
+    """`expected` are names in the header. Without a header, columns are numbered from 1."""
+    declared = re.match(r"sep=(.)(?=[\r\n])", text)  # Excel's way to state the separator
+    text = text[declared.end() :] if declared else text
+    separator, titles = _layout(text, declared[1] if declared else SEPARATORS, expected)
+    rows: Iterator[tuple[int, list[str]]] = islice(_rows(text, separator, source, True), titles, None)
+    header_line, header = next(rows, (0, []))
+    names = [name.strip() for name in header]
+    if not has_header:
+        names, header = [str(at + 1) for at in range(len(header))], []
+        rows = _rows(text, separator, source, True)
+    notes = [f"skipped the lines above the header in line {header_line}"] if titles else []
+    places = [at for at, name in enumerate(names) if name and not re.fullmatch(r"Unnamed: \d+", name)]
+    if len(places) < len(names):
+        notes.append(f"skipped columns without a name: {len(names) - len(places)}")
+    for name, count in Counter(names[at] for at in places).items():
+        if count > 1:
+            raise TableError(f"the header of {source} has {name!r} {count} times; give each column its own name")
+    columns: list[list[str]] = [[] for _ in places]
+    lines = []
+    # Equal cells share one string, which saves most of the memory.
+    shared: dict[str, str] = {}
+    repeated = 0
+    for line, row in rows if places else ():
+        if row == header and len(header) > 1:
+            repeated += 1
+            continue
+        if len(row) <= places[-1] or any(map(str.strip, row[len(names) :])):
+            raise TableError(
+                f"line {line} of {source} has {len(row)} cells, and the header has {len(names)}; "
+                f"complete or remove the line, and quote cells that contain {separator!r}"
+            )
+        lines.append(line)
+        for column, at in zip(columns, places):
+            column.append(shared.setdefault(row[at], row[at]))
+    if not lines:
+        raise TableError(f"{source} has no rows; give a CSV file with a header and data")
+    if repeated:
+        notes.append(f"skipped repetitions of the header: {repeated}")
+    by_name = {names[at]: column for at, column in zip(places, columns)}
+    return Sheet(source, separator if len(names) > 1 else ",", by_name, lines, notes)
