@@ -19,6 +19,7 @@ Examples:
 
   platform predict churn '[{\"age\": 25, \"spent\": 2.0}]'
   platform predict churn --version 3 @rows.json
+  platform predict churn @customers.csv
 
   # the same, by HTTP
   curl $URL/churn -H \"Authorization: Bearer $TOKEN\" --data @rows.json";
@@ -30,9 +31,12 @@ pub struct Predict {
     /// Model
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Rows as JSON, or @FILE; `-` reads standard input [default: the example that the model was registered with]
+    /// Rows as JSON, or @FILE with JSON or CSV; `-` reads standard input [default: the example that the model was registered with]
     #[arg(value_name = "ROWS")]
     pub rows: Option<Rows>,
+    /// CSV column to use, for a model whose inputs have no names; repeatable [default: all]
+    #[arg(long, value_name = "NAME")]
+    pub input_column: Vec<String>,
     /// Ask this version [default: whatever is in production]
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
@@ -44,6 +48,7 @@ pub struct Predict {
 Examples:
   platform label churn \\
       '{\"rows\": [{\"age\": 25, \"spent\": 2.0}], \"labels\": [\"stays\"]}'
+  platform label churn @customers.csv --label-column churned
 
   # the same, by HTTP
   curl $URL/churn/labels -H \"Authorization: Bearer $TOKEN\" --data @labelled.json")]
@@ -51,9 +56,18 @@ pub struct Label {
     /// Model
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// JSON with `rows` and their `labels`, or @FILE; `-` reads standard input
+    /// JSON with `rows` and their `labels`, or @FILE with JSON or CSV; `-` reads standard input
     #[arg(value_name = "ROWS")]
     pub rows: Rows,
+    /// CSV column with the true labels [default: `label`, or the only one that the model does not take]
+    #[arg(long, value_name = "NAME")]
+    pub label_column: Option<String>,
+    /// CSV column to use, for a model whose inputs have no names; repeatable [default: all]
+    #[arg(long, value_name = "NAME")]
+    pub input_column: Vec<String>,
+    /// Accept this label although the model never learned it; repeatable
+    #[arg(long, value_name = "LABEL")]
+    pub new_class: Vec<String>,
     /// Measure this version [default: whatever is in production]
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
@@ -80,26 +94,52 @@ impl From<&str> for Rows {
     }
 }
 
+/// The body of a request. The model's server parses CSV, because it knows the type of each column.
+#[derive(Debug, PartialEq, Eq)]
+enum Body {
+    Json(String),
+    Csv(String),
+}
+
+impl Body {
+    /// The query string that selects CSV columns.
+    fn query(&self, inputs: &[String], label: Option<&str>) -> Result<String, Failure> {
+        let inputs = inputs
+            .iter()
+            .map(|name| format!("input_column={}", escape(name)));
+        let label = label.map(|name| format!("label_column={}", escape(name)));
+        let pairs: Vec<String> = inputs.chain(label).collect();
+        match self {
+            _ if pairs.is_empty() => Ok(String::new()),
+            Self::Csv(_) => Ok(format!("?{}", pairs.join("&"))),
+            Self::Json(_) => Err(
+                Failure::usage("a column is named, but the rows are not CSV")
+                    .hint("give @FILE.csv, or leave out the option"),
+            ),
+        }
+    }
+}
+
 /// Asks for predictions of these rows and prints the answer as it came.
 pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outcome {
-    let (route, rows) = match args.rows {
+    let (route, body) = match args.rows {
         Some(rows) => ("", read(rows)?),
-        None => ("/example", Vec::new()),
+        None => ("/example", Body::Json(String::new())),
     };
-    ask(global, printer, &args.name, args.version, route, rows).await
+    let route = format!("{route}{}", body.query(&args.input_column, None)?);
+    ask(global, printer, &args.name, args.version, &route, body).await
 }
 
 /// Sends labelled rows, and prints the accuracy on them.
 pub async fn label(global: &Global, printer: &Printer, args: Label) -> Outcome {
-    ask(
-        global,
-        printer,
-        &args.name,
-        args.version,
-        "/labels",
-        read(args.rows)?,
-    )
-    .await
+    let body = read(args.rows)?;
+    let mut query = body.query(&args.input_column, args.label_column.as_deref())?;
+    for class in &args.new_class {
+        let separator = if query.is_empty() { '?' } else { '&' };
+        query = format!("{query}{separator}new_class={}", escape(class));
+    }
+    let route = format!("/labels{query}");
+    ask(global, printer, &args.name, args.version, &route, body).await
 }
 
 async fn ask(
@@ -108,7 +148,7 @@ async fn ask(
     name: &str,
     version: Option<u64>,
     route: &str,
-    rows: Vec<u8>,
+    body: Body,
 ) -> Outcome {
     let endpoint = global.endpoint()?;
     let client = Client::new(endpoint.clone())?;
@@ -140,12 +180,23 @@ async fn ask(
         ..endpoint
     })?;
     let path = format!("{path}{route}");
-    let answer: serde_json::Value = gateway
-        .post_bytes(&path, "application/json", rows.into())
+    let (content_type, text) = match body {
+        Body::Json(text) => ("application/json", text),
+        Body::Csv(text) => ("text/csv", text),
+    };
+    let mut answer: serde_json::Value = gateway
+        .post_bytes(&path, content_type, text.into_bytes().into())
         .await?;
     if printer.json {
         printer.document(&answer)?;
     } else {
+        let notes = answer
+            .as_object_mut()
+            .and_then(|fields| fields.remove("notes"));
+        let notes = notes.iter().filter_map(|notes| notes.as_array()).flatten();
+        for note in notes.filter_map(|note| note.as_str()) {
+            printer.note(note);
+        }
         printer.event(&answer)?;
     }
     Ok(exit::DONE)
@@ -165,7 +216,9 @@ fn not_served(name: &str, asked: Option<u64>, served: Option<u64>) -> Failure {
     })
 }
 
-fn read(rows: Rows) -> Result<Vec<u8>, Failure> {
+fn read(rows: Rows) -> Result<Body, Failure> {
+    let is_named_csv = matches!(&rows, Rows::File(path)
+        if path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("csv")));
     let (text, what) = match rows {
         Rows::Typed(text) if Path::new(&text).is_file() => {
             return Err(Failure::usage(format!("`{text}` is a file, not rows"))
@@ -182,11 +235,13 @@ fn read(rows: Rows) -> Result<Vec<u8>, Failure> {
             (text, "standard input".to_owned())
         }
     };
-    document(&text).map(String::into_bytes).ok_or_else(|| {
-        Failure::usage(format!("{what} is not JSON"))
-            .allowed(r#"rows as [{"age": 25}, ...], as one {"age": 25} a line, or as {"columns": {"age": [25, ...]}}"#)
-            .hint(r#"from pandas: table.to_json("rows.json", orient="records")"#)
-    })
+    match document(&text) {
+        Some(json) if !is_named_csv => Ok(Body::Json(json)),
+        _ if is_named_csv || text.trim().contains(['\n', '\r']) => Ok(Body::Csv(text)),
+        _ => Err(Failure::usage(format!("{what} is not JSON, nor CSV with a header and rows"))
+            .allowed(r#"CSV, or rows as [{"age": 25}, ...], as one {"age": 25} a line, or as {"columns": {"age": [25, ...]}}"#)
+            .hint("to send a file: @rows.csv or @rows.json")),
+    }
 }
 
 /// The text as one JSON document, if it is any: rows may also come one a line. What is wrong within, the model's server
@@ -241,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_of_a_file_and_a_table_are_refused_with_what_to_send() {
+    fn a_csv_file_is_sent_unchanged_and_needs_an_at_sign() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "a,b\n1,2\n").unwrap();
         let typed = file.path().display().to_string();
@@ -250,7 +305,11 @@ mod tests {
             named.body.hint,
             Some(format!("to send what is in it: @{typed}"))
         );
-        let table = read(Rows::File(file.path().to_owned())).unwrap_err();
-        assert!(table.body.message.ends_with("is not JSON"));
+        let table = read(Rows::File(file.path().to_owned())).unwrap();
+        assert_eq!(table, Body::Csv("a,b\n1,2\n".to_owned()));
+        let query = table.query(&["a".to_owned()], Some("b&c")).unwrap();
+        assert_eq!(query, "?input_column=a&label_column=b%26c");
+        assert!(read("[1]".into()).unwrap().query(&[], Some("b")).is_err());
+        assert!(read("rows.csv".into()).is_err());
     }
 }

@@ -41,6 +41,18 @@ fn a_new_project_is_trained_served_and_asked_in_four_commands() {
         "{answer}"
     );
 
+    let label = [
+        "label",
+        "my-churn",
+        "--version",
+        "1",
+        "@data/customers.csv",
+        "--json",
+    ];
+    let measured: Value = finish(platform.command(&label).current_dir(&folder)).json();
+    assert_eq!(measured["rows"], 2000, "{measured}");
+    assert!(measured["accuracy"].as_f64() > Some(0.75), "{measured}");
+
     // Whoever is led through the steps is not asked for those that are done.
     let led = platform.cli_in(parent, &["start", "My Churn"]);
     assert!(led.expect(0).contains("predictions"), "{led:?}");
