@@ -14,10 +14,10 @@ use axum::Json;
 use axum::extract::{Path, Query};
 use bytes::Bytes;
 use coordinator_core::model::{
-    DeployRequest, Deployment, Goal, MEASURED_LEVEL, MODEL_FOLDER, ModelName, PIPELINE_TAG,
-    PoolName, REQUIREMENTS_FILE, Role, Run, STEP_TAG, TenantName,
+    DeployRequest, Deployment, Goal, INTEGRITY_LEVEL, MEASURED_LEVEL, MODEL_FOLDER, ModelName,
+    PIPELINE_TAG, PoolName, REQUIREMENTS_FILE, Role, Run, STEP_TAG, TenantName,
 };
-use coordinator_core::policy::scores::judged_by;
+use coordinator_core::policy::scores::{flaw, judged_by};
 use coordinator_core::policy::serving::least_accuracy;
 use coordinator_core::state::commands;
 use coordinator_core::state::{Command, State as Replicated, unknown_deployment};
@@ -228,6 +228,7 @@ pub async fn deploy(
         })
     })?;
     if dry_run {
+        let serving = view(&app, &identity, model.as_str()).ok();
         return app.driver.read(|state| {
             let admitted = state.admit_release(&asked, &tenant, identity.role)?;
             let mut release = planned_view(&admitted.spec, identity.user.as_str());
@@ -238,8 +239,8 @@ pub async fn deploy(
             Ok(Json(DeploymentView {
                 model: model.to_string(),
                 tenant: tenant.to_string(),
-                production: None,
-                url: None,
+                production: serving.as_ref().and_then(|serving| serving.production),
+                url: serving.and_then(|serving| serving.url),
                 releases: vec![release],
             }))
         });
@@ -325,8 +326,15 @@ fn complete(
     files: &Files,
 ) -> Result<DeployRequest, ApiError> {
     let overrides = overrides_from_http(request.overrides)?;
+    let model = ModelName::new(&request.model)?;
     let (source_sha256, mut tags, threshold) = app.driver.read(|state| {
-        let threshold = overrides.threshold.clone();
+        // A promotion inherits the overrides of the staged release, so it needs that metric's value.
+        let deployment = state.deployments().get(&model);
+        let staged = deployment
+            .and_then(|deployment| deployment.releases.get(&version.version))
+            .filter(|release| !release.phase.is_over() && overrides == Default::default());
+        let effective = staged.map_or(&overrides, |release| &release.spec.request.overrides);
+        let threshold = effective.threshold.clone();
         let threshold = threshold.unwrap_or_else(|| least_accuracy(&state.policy().serving));
         let run = tracking::platform_run(&version.run).and_then(|id| state.runs().get(&id));
         let charged = |run: &Run| (run.spec.source_sha256.clone(), run.spec.tags.clone());
@@ -348,14 +356,14 @@ fn complete(
     });
     let score = trained.and_then(|trained| {
         let metrics = trained.metrics.iter();
-        judged_by(
-            &threshold,
-            metrics.map(|(name, latest)| (name.as_str(), latest.point.value)),
-        )
+        let metrics = metrics.map(|(name, latest)| (name.as_str(), latest.point.value));
+        let mut score = judged_by(&threshold, metrics.clone())?;
+        score.flaw = flaw(metrics).filter(|_| app.supports(INTEGRITY_LEVEL));
+        Some(score)
     });
     tags.extend(request.tags);
     Ok(DeployRequest {
-        model: ModelName::new(&request.model)?,
+        model,
         version: version.version,
         framework: version.framework.clone(),
         files_sha256: files.list_sha256.clone(),

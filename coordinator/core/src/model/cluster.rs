@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// It grows by one with each release that adds to the log. A command says which level it needs
 /// ([`Command::feature_level`](crate::state::Command::feature_level)); a rule of how commands are applied takes effect
 /// with [`AdoptRules`](crate::state::commands::AdoptRules).
-pub use platform_spec::FEATURE_LEVEL;
+pub use platform_spec::{FEATURE_LEVEL, INTEGRITY_LEVEL};
 
 /// Models are deployed.
 pub const DEPLOYMENTS_LEVEL: u32 = 2;

@@ -227,6 +227,9 @@ pub struct Score {
     pub metric: String,
     /// Its last value.
     pub value: f64,
+    /// Why the run's accuracy is misleading, if its other metrics show that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flaw: Option<String>,
 }
 
 /// What a model's metric has to be.

@@ -75,7 +75,12 @@ mod tests {
             ("accuracy", 93.0, 0.75),
         ] {
             let metric = metric.to_owned();
-            assert_eq!(expected(Some(&Score { metric, value }), 0.75), wanted);
+            let score = Score {
+                metric,
+                value,
+                flaw: None,
+            };
+            assert_eq!(expected(Some(&score), 0.75), wanted);
         }
     }
 }

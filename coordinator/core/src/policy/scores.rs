@@ -2,6 +2,7 @@
 //! framework calls that.
 
 use crate::model::{Score, Threshold};
+use std::collections::BTreeMap;
 
 /// What frameworks call the accuracy of a classifier.
 const ACCURACIES: [&str; 6] = [
@@ -12,6 +13,36 @@ const ACCURACIES: [&str; 6] = [
     "categorical_accuracy",
     "sparse_categorical_accuracy",
 ];
+
+/// Names for the accuracy of always predicting the most frequent class.
+const BASELINES: [&str; 7] = [
+    "largest_class_share",
+    "majority_class_share",
+    "majority_baseline",
+    "majority_accuracy",
+    "majority_class_accuracy",
+    "majority_baseline_accuracy",
+    "dummy_accuracy",
+];
+/// Words in the names of metrics that are 0 when no row of some class is predicted correctly.
+const RECALLS: [&str; 4] = ["recall", "sensitivity", "specificity", "f1"];
+/// With one of these words, a metric is not the model's own recall: `dummy_recall`, `recall_std`.
+const NOT_RECALLS: [&str; 12] = [
+    "at",
+    "baseline",
+    "delta",
+    "diff",
+    "difference",
+    "dummy",
+    "gap",
+    "loss",
+    "majority",
+    "std",
+    "threshold",
+    "var",
+];
+/// Accuracy and baseline may have been computed with different precision.
+const ROUNDING: f64 = 1e-6;
 
 /// On which rows a metric was measured, by its name. The later ones say more of how good a model is: validation rows
 /// have chosen it, test rows have not.
@@ -107,7 +138,51 @@ pub fn judged_by<'a>(
         .map(|(_, name, value)| Score {
             metric: name.to_owned(),
             value,
+            flaw: None,
         })
+}
+
+/// Why a classifier's accuracy is misleading: it does not beat the majority baseline, or a class has recall 0.
+pub fn flaw<'a>(metrics: impl Iterator<Item = (&'a str, f64)> + Clone) -> Option<String> {
+    let any_accuracy = Threshold {
+        metric: super::serving::ACCURACY.to_owned(),
+        at_least: true,
+        bound: 0.0,
+    };
+    let accuracy = judged_by(&any_accuracy, metrics.clone())?;
+    let baselines = held_out(metrics.clone(), |name| BASELINES.contains(&name));
+    let unbeaten = baselines.into_iter().find_map(|(name, value)| {
+        let share = if value > 1.0 { value / 100.0 } else { value };
+        (accuracy.value <= share + ROUNDING).then(|| {
+            format!(
+                "is no better than always predicting the largest class ({} {:.4}, {name} {share:.4})",
+                accuracy.metric, accuracy.value
+            )
+        })
+    });
+    let recalls = held_out(metrics, |name| {
+        let has = |words: &[&str]| name.split('_').any(|word| words.contains(&word));
+        has(&RECALLS) && !has(&NOT_RECALLS)
+    });
+    let missed = recalls.into_iter().find(|(_, value)| *value == 0.0);
+    let missed = missed.map(|(name, _)| format!("misses every row of a class ({name} 0)"));
+    let flaws: Vec<String> = unbeaten.into_iter().chain(missed).collect();
+    (!flaws.is_empty()).then(|| flaws.join(" and "))
+}
+
+/// The matching metrics of test rows, else of validation rows, else those whose name does not say.
+fn held_out<'a>(
+    metrics: impl Iterator<Item = (&'a str, f64)>,
+    matches: impl Fn(&str) -> bool,
+) -> Vec<(&'a str, f64)> {
+    let mut by_rows: BTreeMap<Rows, Vec<_>> = BTreeMap::new();
+    for (name, value) in metrics {
+        let (rows, metric) = parts(name);
+        if rows != Rows::Training && matches(&metric) {
+            by_rows.entry(rows).or_default().push((name, value));
+        }
+    }
+    by_rows.into_values().next_back().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -125,6 +200,27 @@ mod tests {
     fn judged(threshold: &Threshold, metrics: &[(&str, f64)]) -> Option<(String, f64)> {
         let score = judged_by(threshold, metrics.iter().copied())?;
         Some((score.metric, score.value))
+    }
+
+    #[test]
+    fn accuracy_is_flawed_at_the_majority_baseline_or_with_recall_zero() {
+        for (others, is_flawed) in [
+            (&[("largest_class_share", 0.98)][..], true),
+            (&[("test_largest_class_share", 0.97)], true),
+            (&[("majority_baseline", 98.0)], true),
+            (&[("majority_baseline", 60.0)], false),
+            (&[("largest_class_share", 0.96), ("recall", 0.4)], false),
+            (&[("largest_class_share", 0.6), ("recall", 0.0)], true),
+            (&[("recall/ok", 1.0), ("recall/fraud", 0.0)], true),
+            (&[("val_f1_score", 0.0)], true),
+            (&[("val_recall", 0.0), ("test_recall", 0.5)], false),
+            (&[("train_recall", 0.0), ("dummy_recall", 0.0)], false),
+            (&[("recall_std", 0.0)], false),
+            (&[], false),
+        ] {
+            let found = flaw(others.iter().copied().chain([("test_accuracy", 0.97)]));
+            assert_eq!(found.is_some(), is_flawed, "{others:?}: {found:?}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! client passes a rule by leaving a field out. What its runs are charged to, and whether they could ever
 //! start, is judged where every other run is admitted.
 
+use super::scores::is_accuracy;
 use super::{Refusal, Surroundings};
 use crate::model::{
     ANY_FRAMEWORK, DeployRequest, Goal, NodeDescription, Override, PoolName, ReleaseSpec,
@@ -72,6 +73,16 @@ pub fn resolve<'a>(
                 refusal.message
             )),
         }
+    }
+    // Another metric or a bypass gets a flawed model through the gate, but not unnoticed.
+    if let Some(score) = &spec.request.score
+        && let Some(flaw) = &score.flaw
+        && (spec.request.bypass_pipeline || !is_accuracy(&score.metric))
+    {
+        warnings.push(format!(
+            "{} v{} {flaw}",
+            spec.request.model, spec.request.version
+        ));
     }
     Ok(AdmittedRelease {
         spec,
@@ -329,6 +340,16 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Refusal> {
             threshold.metric
         )));
     };
+    if let Some(flaw) = &score.flaw
+        && is_accuracy(&score.metric)
+    {
+        return Err(Refusal::refused(format!("{model} v{version} {flaw}"))
+            .allowed("an accuracy above the share of the largest class, and a recall above 0 for every class")
+            .hint(
+                "train a better version, or judge it by a metric that suits rare classes: \
+                 --override metric='balanced_accuracy>=0.7' --reason WHY",
+            ));
+    }
     if threshold.is_met_by(score.value) {
         return Ok(());
     }

@@ -25,7 +25,10 @@ pub struct Deploy {
 
 impl Applied for Deploy {
     fn feature_level(&self) -> u32 {
-        if self.request.awaits_measure {
+        let score = self.request.score.as_ref();
+        if score.is_some_and(|score| score.flaw.is_some()) {
+            platform_spec::INTEGRITY_LEVEL
+        } else if self.request.awaits_measure {
             MEASURED_LEVEL
         } else {
             DEPLOYMENTS_LEVEL
