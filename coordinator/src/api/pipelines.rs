@@ -8,13 +8,13 @@ use super::{App, blobs, convert, convert_deployments, deployments, tracking, uns
 use axum::Json;
 use axum::extract::{Path, Query};
 use coordinator_core::model::{
-    LedgerRow, ModelDecision, ModelName, Pipeline, Run, RunId, RunPhase,
+    INTEGRITY_LEVEL, LedgerRow, ModelDecision, ModelName, Pipeline, Run, RunId, RunPhase,
 };
 use coordinator_core::state::commands::{DecideModel, SubmitStep};
 use coordinator_core::state::{Command, Event, State, run_ledger_rows};
 use platform_proto::http::{
-    EndedSteps, Lineage, ModelDecisionRequest, ModelDecisionView, PipelineList, PipelineView,
-    StepRequest, StepView,
+    CacheCandidates, EndedSteps, Lineage, ModelDecisionRequest, ModelDecisionView, PipelineList,
+    PipelineView, StepRequest, StepView,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// How long a request waits for the end of a step. The Python package waits 15 seconds for an answer.
 const WAIT_FOR_END: Duration = Duration::from_secs(10);
+/// The client downloads and checks the dependencies of each cache candidate.
+const MAX_CANDIDATES: usize = 10;
 
 /// The run of a pipeline, if the caller is that very run.
 fn own_run(identity: &Identity, run: &str) -> Result<RunId, ApiError> {
@@ -56,6 +58,11 @@ fn cost_micro(state: &State, run: &Run) -> u64 {
 /// A step as one pipeline has used it.
 fn step_view(state: &State, pipeline: RunId, id: RunId, needs: &[RunId]) -> Option<StepView> {
     let (run, step) = (state.runs().get(&id)?, state.pipelines().steps.get(&id)?);
+    let used = state
+        .pipelines()
+        .runs
+        .get(&pipeline)
+        .and_then(|one| one.steps.get(&id));
     Some(StepView {
         run: id.to_string(),
         name: run.spec.name.clone(),
@@ -63,6 +70,7 @@ fn step_view(state: &State, pipeline: RunId, id: RunId, needs: &[RunId]) -> Opti
         state: convert::run_state(run).to_owned(),
         detail: convert::run_detail(state, run, crate::now_us()),
         cached: step.pipeline != pipeline,
+        cache_reason: used.and_then(|used| used.cache_reason.clone()),
         needs: needs.iter().map(ToString::to_string).collect(),
         attempts: run.attempts.len(),
         started_us: run.last_attempt().and_then(|attempt| attempt.started_us),
@@ -170,6 +178,39 @@ pub async fn show(
     })
 }
 
+/// The step to look up.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CacheQuery {
+    /// Hash of the step's code, inputs and packages.
+    key: String,
+    /// Container image of the step. Absent: that of the pipeline.
+    image: Option<String>,
+}
+
+/// GET /v1/pipelines/{run}/cache.
+pub async fn cache_candidates(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    Query(query): Query<CacheQuery>,
+) -> Result<Json<CacheCandidates>, ApiError> {
+    let id = run_id(&run)?;
+    app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        if !state.cluster().supports(INTEGRITY_LEVEL) {
+            // The same status as from a coordinator without this route.
+            return Err(ApiError::not_found(
+                "cache lookups need the new version on all coordinators",
+            ));
+        }
+        let runs = state.cache_candidates(run, &query.key, query.image.as_deref());
+        let steps = runs.filter_map(|step| step_view(state, id, step, &[]));
+        Ok(Json(CacheCandidates {
+            steps: steps.take(MAX_CANDIDATES).collect(),
+        }))
+    })
+}
+
 /// POST /v1/pipelines/{run}/steps.
 pub async fn submit_step(
     Call { app, identity }: Call,
@@ -211,6 +252,8 @@ pub async fn submit_step(
         key: request.key,
         code: request.code,
         newer_than: request.newer_than.as_deref().map(run_id).transpose()?,
+        cache_reason: request.cache_reason,
+        reuse: request.reuse.as_deref().map(run_id).transpose()?,
         command: request.command,
         files_sha256,
         needs: needs.clone(),

@@ -23,6 +23,12 @@ pub struct StepRequest {
     /// Use an earlier result only if its run is newer than this one.
     #[serde(default)]
     pub newer_than: Option<String>,
+    /// Why the step is taken from the cache, or why not. Absent: the newest run with the same key is reused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_reason: Option<String>,
+    /// With `cache_reason`: the cache candidate to reuse. Absent: no run of another pipeline is reused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reuse: Option<String>,
     /// Program and its arguments.
     pub command: Vec<String>,
     /// Blobs that the node puts into the project folder of the step.
@@ -55,6 +61,9 @@ pub struct StepView {
     pub detail: Option<String>,
     /// Whether another run of a pipeline has started it, and pays for it.
     pub cached: bool,
+    /// Why it was taken from the cache, or why not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_reason: Option<String>,
     /// Runs of the steps whose results it takes.
     pub needs: Vec<String>,
     /// Number of attempts.
@@ -106,6 +115,13 @@ pub struct PipelineView {
 pub struct PipelineList {
     /// Newest first.
     pub pipelines: Vec<PipelineView>,
+}
+
+/// Runs that a pipeline may reuse for a step.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CacheCandidates {
+    /// Up to 10 runs of the tenant with the same key that have succeeded or are in flight, newest first.
+    pub steps: Vec<StepView>,
 }
 
 /// Steps that have ended.

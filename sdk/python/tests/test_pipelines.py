@@ -5,17 +5,20 @@ import datetime
 import functools
 import http.server
 import importlib
+import inspect
 import json
 import pathlib
 import threading
+import typing
 
 import fsspec
 import numpy
 import pandas
+import pyarrow
 import pytest
 
 import engineersofai_platform as platform
-from engineersofai_platform.pipelines import fingerprints
+from engineersofai_platform.pipelines import fingerprints, parameters
 from engineersofai_platform.pipelines.values import Decoder, Encoder, stored_in, text_of
 
 
@@ -54,6 +57,7 @@ def test_without_a_platform_a_pipeline_is_ordinary_python(script):
     )
     assert out.splitlines() == ["True True", "skipped", "20 5 True (3, 'other')"]
     assert "churn is not deployed" in err
+    assert "step train changed the global variable calls" in err
 
 
 @pytest.mark.parametrize(
@@ -110,7 +114,7 @@ def test_tables_are_parquet_unless_that_would_change_them(tmp_path):
 
 @pytest.mark.parametrize(
     ("module", "kind", "taken"),
-    [("sklearn.tree", "DecisionTreeClassifier", "joblib"), ("xgboost", "XGBClassifier", "xgboost")],
+    [("sklearn.tree", "DecisionTreeClassifier", "joblib"), ("xgboost", "XGBClassifier", "joblib")],
 )
 def test_models_travel_in_their_own_formats(module, kind, taken, tmp_path):
     rows = numpy.arange(20.0).reshape(-1, 1)
@@ -118,6 +122,143 @@ def test_models_travel_in_their_own_formats(module, kind, taken, tmp_path):
     arrived, formats = round_trip(model, tmp_path)
     assert (type(arrived), formats) == (type(model), {taken: 1})
     assert arrived.predict(rows).tolist() == model.predict(rows).tolist()
+
+
+def test_xgboost_keeps_its_parameters_and_its_earlier_format_still_opens(tmp_path):
+    rows, labels = [[-999.0], [-1.0], [1.0]] * 50, [1, 0, 1] * 50
+    model = importlib.import_module("xgboost").XGBClassifier(n_estimators=5, missing=-999, n_jobs=1).fit(rows, labels)
+    arrived, _ = round_trip(model, tmp_path)
+    assert (arrived.get_params(), arrived.predict(rows).tolist()) == (model.get_params(), labels)
+    model.save_model(tmp_path / "old.ubj")
+    stored = {"$stored": "old.ubj", "format": "xgboost", "class": "xgboost.sklearn:XGBClassifier"}
+    assert Decoder(lambda name: str(tmp_path / name)).decode(stored).predict([[-1.0], [1.0]]).tolist() == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("values", "dtype"),
+    [
+        ([1, 2], "category"),
+        ([True, False], "category"),
+        (["a", None], "object"),
+        (["a", float("nan")], "object"),
+        (["a", None], "string[python]"),
+        (["a", None], "string[pyarrow]"),
+        (["a", None], pandas.ArrowDtype(pyarrow.string())),
+        ([1, None], "Int8"),
+        ([1, 2], "datetime64[s]"),
+        ([1, 2], "datetime64[ns, Europe/Berlin]"),
+        ([1, 2], "timedelta64[s]"),
+        ([0, 1], "Sparse[int]"),
+    ],
+)
+def test_columns_and_indexes_keep_their_dtypes(values, dtype, tmp_path):
+    column = pandas.Series(values, dtype=dtype)
+    for table in (column.to_frame("a"), column.to_frame("a")[:0], pandas.DataFrame({"a": [1, 2]}, index=column)):
+        arrived, _ = round_trip(table, tmp_path)
+        pandas.testing.assert_frame_equal(arrived, table, check_index_type=True)
+        assert repr(list(arrived["a"])) == repr(list(table["a"]))
+
+
+def test_an_arrow_table_keeps_its_schema(tmp_path):
+    for kind in (pyarrow.timestamp("s"), pyarrow.date64(), pyarrow.int8()):
+        table = pyarrow.table({"a": pyarrow.array([0], kind)})
+        assert round_trip(table, tmp_path)[0].equals(table)
+
+
+@pytest.mark.system
+def test_a_transformers_model_keeps_its_dtype_mode_and_frozen_weights(tmp_path):
+    import transformers
+
+    config = transformers.BertConfig(vocab_size=8, hidden_size=4, num_hidden_layers=1, num_attention_heads=1)
+    model = transformers.BertModel(config).half()
+    model.embeddings.requires_grad_(False).eval()
+
+    def state(model):
+        return [one.training for one in model.modules()], [(one.dtype, one.requires_grad) for one in model.parameters()]
+
+    assert state(round_trip(model, tmp_path)[0]) == state(model)
+
+
+def parameter(**declared):
+    return inspect.Parameter("x", inspect.Parameter.KEYWORD_ONLY, **declared)
+
+
+@pytest.mark.parametrize(
+    ("declared", "text", "value"),
+    [
+        ({"default": True}, "no", False),
+        ({"default": True}, "0", False),
+        ({"annotation": "bool | None"}, "OFF", False),
+        ({"annotation": typing.Optional[bool]}, "None", None),
+        ({"annotation": typing.Optional[str]}, "1.10", "1.10"),
+        ({"default": "en"}, "no", "no"),
+        ({"default": 1}, "007", 7),
+        ({"default": 1}, "0.5", 0.5),
+        ({"default": 1}, '"auto"', "auto"),
+        ({"default": 0.1}, ".5", 0.5),
+        ({"annotation": list[str]}, "['a']", ["a"]),
+        ({"annotation": datetime.date}, "2026-11-03", datetime.date(2026, 11, 3)),
+        ({"default": pathlib.Path("a")}, "2026", pathlib.Path("2026")),
+        ({}, "2026-11-03", "2026-11-03"),
+        ({"default": None}, "3", 3),
+    ],
+)
+def test_a_parameter_is_parsed_by_its_type(declared, text, value):
+    declaration = parameter(**declared)
+    assert repr(parameters.parse(text, declaration)) == repr(value)
+    for passed in (None, 1, True, "no", [1], (1,), value):
+        assert repr(parameters.parse(parameters.unparse(passed, declaration), declaration)) == repr(passed)
+
+
+@pytest.mark.parametrize(("default", "text"), [(True, "maybe"), (True, ""), (0.1, "0,5"), (1, "ten"), (["a"], "a,b")])
+def test_a_parameter_that_does_not_fit_its_type_is_rejected(default, text):
+    with pytest.raises(platform.PlatformError, match=f"--param x={text} is not valid; allowed is"):
+        parameters.parse(text, parameter(default=default))
+
+
+def test_a_step_in_another_module_gets_what_the_script_assigns_there(script):
+    (script.folder / "steps.py").write_text("import engineersofai_platform as p\nA = B = 1\n@p.step\ndef train(): pass")
+    code = """
+        import steps
+        from engineersofai_platform.pipelines import variables
+        steps.A = steps.B + 1
+        variables.mark_baseline()
+        print([(name, value) for name, _, value in variables.changed(steps.train)])
+        """
+    assert script(code)[0] == "[(('steps', '', 'A'), 2)]\n"
+
+
+def test_a_script_is_not_submitted_without_the_globals_that_its_guard_sets(script, online):
+    code = """
+        RATE = 1
+
+        @platform.step
+        def train():
+            return RATE
+
+        @platform.pipeline
+        def flow():
+            train()
+
+        if __name__ == "__main__":
+            RATE = unused = 2
+            flow()
+        """
+    assert "the script sets RATE under" in script(code, fails=True, **online)[1]
+
+
+@pytest.mark.parametrize(
+    "line", ["./lib", "-e lib", ".", "own @ file:./lib", "./lib[a] ; os_name=='posix' # b", "-f lib"]
+)
+def test_a_local_package_is_part_of_the_requirements(line, script):
+    (script.folder / "lib").mkdir()
+    (script.folder / "requirements.txt").write_text(f"numpy\r\n{line}\r\n", encoding="utf-16")
+
+    def hashed(content):
+        (script.folder / "lib" / "own.py").write_text(content)
+        return script("from engineersofai_platform.pipelines import code\nprint(code.packages('requirements.txt'))")[0]
+
+    assert hashed("1") == hashed("1") != hashed("2")
 
 
 def test_outside_a_run_a_pickle_is_not_even_fetched(tmp_path):

@@ -47,6 +47,21 @@ pub fn group_time(steps: &[StepView], now_us: u64) -> String {
     began_us.zip(ended_us).map(took).unwrap_or_default()
 }
 
+/// Why steps were cached or run. Of several reasons, that of the first step that ran is shown.
+fn cache_reason(steps: &[StepView]) -> String {
+    let first = steps.iter().min_by_key(|step| step.cached);
+    let Some(reason) = first.and_then(|step| step.cache_reason.as_ref()) else {
+        return String::new();
+    };
+    let same = steps
+        .iter()
+        .filter(|step| step.cache_reason.as_ref() == Some(reason));
+    match same.count() {
+        count if count == steps.len() => plain(reason),
+        count => format!("{} ({count} of {})", plain(reason), steps.len()),
+    }
+}
+
 fn took(run: &RunView, now_us: u64) -> String {
     amounts::duration(
         run.ended_us
@@ -140,10 +155,18 @@ pub fn pipeline(pipeline: &PipelineView, lists_all: bool, now_us: u64, paint: Pa
         ("decision", decisions.collect::<Vec<_>>().join("\n")),
     ]);
     if !pipeline.steps.is_empty() {
-        let heading = ["step", "run", "state", "time", "cost", "inputs"];
+        let heading = [
+            ("step", 0),
+            ("run", 1),
+            ("state", 2),
+            ("time", 4),
+            ("cost", 5),
+            ("inputs", 6),
+            ("reason", 3),
+        ];
         text += &format!(
             "\n{}",
-            table(&heading, tree(pipeline, lists_all, now_us), paint)
+            ranked_table(&heading, tree(pipeline, lists_all, now_us), paint)
         );
     }
     if let Some(failed) = pipeline.steps.iter().find(|step| step.state == "failed") {
@@ -185,6 +208,7 @@ fn tree(pipeline: &PipelineView, lists_all: bool, now_us: u64) -> Vec<Vec<String
             time,
             cost.unwrap_or_default(),
             Vec::from_iter(takes).join(", "),
+            cache_reason(steps),
         ]
     };
     let groups: Vec<&[StepView]> = step_groups(&pipeline.steps).collect();

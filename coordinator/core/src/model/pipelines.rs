@@ -31,6 +31,9 @@ pub struct StepUse {
     pub position: usize,
     /// Steps of the same pipeline whose results it takes.
     pub needs: Vec<RunId>,
+    /// Why it was taken from the cache, or why not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_reason: Option<String>,
 }
 
 /// What a step computes, and from what.
@@ -38,7 +41,7 @@ pub struct StepUse {
 pub struct Step {
     /// The pipeline that started it, and pays for it.
     pub pipeline: RunId,
-    /// Hash of its code, inputs and environment. Steps of one tenant with equal keys have equal results.
+    /// Hash of its code, inputs and environment. Steps of one tenant with equal keys are candidates for reuse.
     pub key: String,
     /// Name of its Python function.
     pub function: String,

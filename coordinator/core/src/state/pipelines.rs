@@ -1,10 +1,12 @@
 //! Pipelines and their steps: which run answers a request for a step, and what ends with a pipeline.
 //!
-//! A step is started only if no run of the tenant has computed it or is computing it. That one rule is the cache, and it
-//! lets a pipeline continue after a crash: the next attempt asks for the same steps and gets the same runs.
+//! The tenant's runs with the key of a step are its cache candidates. The pipeline's run checks what they have read, and
+//! names the one to reuse. A pipeline always gets a run that it has used before, so that it continues after a crash.
 
 use super::{Event, State};
-use crate::model::{LEADER, Pipeline, Run, RunId, RunOutcome, RunPhase, Step, StepUse, TenantName};
+use crate::model::{
+    LEADER, Pipeline, Run, RunId, RunOutcome, RunPhase, Step, StepUse, TenantName, WorkloadSpec,
+};
 use crate::policy::{Refusal, RefusalKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,11 +72,23 @@ impl Pipelines {
 
 impl Pipeline {
     /// Adds a step. Answers whether it is new to this pipeline.
-    pub(super) fn take_step(&mut self, run: RunId, needs: &[RunId]) -> bool {
+    pub(super) fn take_step(
+        &mut self,
+        run: RunId,
+        needs: &[RunId],
+        cache_reason: Option<String>,
+    ) -> bool {
         let is_new = !self.steps.contains_key(&run);
         if is_new {
             let (position, needs) = (self.steps.len(), needs.to_vec());
-            self.steps.insert(run, StepUse { position, needs });
+            self.steps.insert(
+                run,
+                StepUse {
+                    position,
+                    needs,
+                    cache_reason,
+                },
+            );
         }
         is_new
     }
@@ -86,6 +100,14 @@ fn gives_result(run: &Run) -> bool {
         RunPhase::Ended { outcome, .. } => *outcome == RunOutcome::Succeeded,
         _ => run.cancelled.is_none(),
     }
+}
+
+/// The client's key, with the parts of the environment that the server decides.
+pub(super) fn full_key(key: &str, image: Option<&str>, of_pipeline: &WorkloadSpec) -> String {
+    let image = image.or(of_pipeline.image.as_deref());
+    let parts = (key, image, &of_pipeline.environment, &of_pipeline.secrets);
+    let parts = serde_json::to_vec(&parts).expect("text is JSON");
+    blake3::hash(&parts).to_hex().to_string()
 }
 
 impl State {
@@ -103,22 +125,43 @@ impl State {
         })
     }
 
-    /// The run that has computed this key or is computing it: the one that the pipeline has used before, else the newest.
+    /// The tenant's runs with a full key that have succeeded or still may, newest first.
+    fn runs_with_key<'a>(
+        &'a self,
+        tenant: &'a TenantName,
+        key: &str,
+    ) -> impl Iterator<Item = RunId> + Clone + use<'a> {
+        let runs = self.pipelines.by_key.get(key).into_iter().flatten().rev();
+        runs.filter_map(|id| self.runs.get(id))
+            .filter(move |run| run.tenant == *tenant && gives_result(run))
+            .map(|run| run.id)
+    }
+
+    /// The runs that a pipeline may reuse for a step with the client's `key` and its own `image`, newest first.
+    pub fn cache_candidates<'a>(
+        &'a self,
+        pipeline: &'a Run,
+        key: &str,
+        image: Option<&str>,
+    ) -> impl Iterator<Item = RunId> + use<'a> {
+        self.runs_with_key(&pipeline.tenant, &full_key(key, image, &pipeline.spec))
+    }
+
+    /// The run for a full key: the one that the pipeline has used before, else the newest that it accepts.
     pub(super) fn computed(
         &self,
         pipeline: RunId,
         tenant: &TenantName,
         key: &str,
         newer_than: Option<RunId>,
+        accepts: impl Fn(&RunId) -> bool,
     ) -> Option<RunId> {
-        let runs = self.pipelines.by_key.get(key)?.iter().rev();
-        let runs = runs.take_while(|id| Some(**id) > newer_than);
-        let runs = runs.filter_map(|id| self.runs.get(id));
-        let mut usable = runs.filter(|run| run.tenant == *tenant && gives_result(run));
+        let mut usable = self
+            .runs_with_key(tenant, key)
+            .take_while(|id| Some(*id) > newer_than);
         let own = self.pipelines.runs.get(&pipeline);
-        let is_own = |run: &&Run| own.is_some_and(|own| own.steps.contains_key(&run.id));
-        let found = usable.clone().find(is_own).or_else(|| usable.next());
-        found.map(|run| run.id)
+        let is_own = |id: &RunId| own.is_some_and(|own| own.steps.contains_key(id));
+        usable.clone().find(is_own).or_else(|| usable.find(accepts))
     }
 
     /// Cancels the steps of pipelines that have ended, and tells schedules of ended runs.

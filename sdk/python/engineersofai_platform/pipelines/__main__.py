@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import ast
 import sys
 
+from .. import _settings
 from .._errors import PlatformError
-from . import script
+from . import script, states, variables
 from .declaring import Pipeline
 
 
@@ -21,11 +23,18 @@ def main() -> None:
     given = parser.parse_args()
     script.command_line.is_fresh = given.fresh
     script.command_line.parameters = dict(pair.split("=", 1) for pair in given.param)
+    if (_settings.platform_run() or "").startswith("run-"):
+        # Before the script can write into the folder.
+        states.manifest()
     module = script.as_main(given.script, given.arguments)
     if given.name:
         script.define(module)
+        variables.mark_baseline()
     else:
         tree = script.parsed(given.script)
+        for guard in filter(script.is_main_guard, list(tree.body)):
+            tree.body.insert(tree.body.index(guard), ast.parse("__mark_baseline__()").body[0])
+        vars(module)["__mark_baseline__"] = variables.mark_baseline
         exec(compile(tree, str(module.__file__), "exec", dont_inherit=True), vars(module))
         if script.command_line.was_called or any(map(script.is_main_guard, tree.body)):
             return

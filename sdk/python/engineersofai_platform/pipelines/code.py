@@ -1,8 +1,7 @@
-"""The hash of a step's code: its function, and whatever of the project that uses.
+"""The parts of a step's cache key that are known before it runs: the code that it visibly uses, and its packages.
 
-Of the step's own file only the statements count that the function needs, so a change to one step leaves the others in the
-cache. Modules of the project that it imports count whole, and so do files of the project that the code names. Comments
-and layout never count.
+The key only selects candidates; `dependencies` decides whether one is reused. Stored results are found by these hashes,
+so a change to how they are computed empties the cache.
 """
 
 from __future__ import annotations
@@ -13,10 +12,11 @@ import os
 import re
 import sys
 import types
+from urllib.parse import unquote
 
 from .. import _code
 from .._errors import PlatformError
-from . import script
+from . import script, states
 from .declaring import Pipeline, Step
 from .fingerprints import digest, fingerprint, names_data
 from .values import Encoder, text_of
@@ -131,7 +131,7 @@ def _project_files(node: ast.AST, importer: str) -> Iterator[str]:
 
 
 def packages(path: Optional[str]) -> str:
-    """The hash of a requirements file, with the files of the project that it names: other lists, wheels."""
+    """The hash of a requirements file, with the files of the project that it names: other lists, wheels, packages."""
     if not path:
         return ""
     waiting, parts = [os.path.normpath(os.path.join(script.ROOT, path))], []
@@ -140,8 +140,32 @@ def packages(path: Optional[str]) -> str:
             raise PlatformError(f"the requirements file {path} is not in the project's folder")
         parts.append(fingerprint(file))
         if not file.endswith((".whl", ".gz", ".zip")):
-            with open(file, encoding="utf-8-sig", errors="replace") as lines:
-                words = re.split(r"[\s=]+", lines.read())
+            with open(file, "rb") as lines:
+                content = lines.read()
+            text = content.decode("utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig", "replace")
+            words = re.split(r"[\s=]+", text)
+            parts += _local_packages(text, os.path.dirname(file))
             named = (os.path.normpath(os.path.join(os.path.dirname(file), re.sub(r"^-[rc]", "", one))) for one in words)
             waiting += [one for one in dict.fromkeys(named) if one not in waiting and os.path.isfile(one)]
     return digest(*parts)
+
+
+def _local_packages(requirements: str, folder: str) -> Iterator[str]:
+    """Hashes of the local packages and folders of wheels in a requirements file. Steps import installed copies of them."""
+    main = os.path.relpath(getattr(sys.modules["__main__"], "__file__", "-"), script.ROOT)
+    for line in requirements.splitlines():
+        # What remains of `-e "name @ file:./path[extra]" ; marker  # comment` is the path.
+        name = re.sub(r"^\s*(-[ef]|--editable|--find-links)[\s=]*|^[^@/#]*@\s*", "", line)
+        name = re.split(r"[#;\[]|\s--", name)[0].strip(" \t\"'\\")
+        is_url = name.startswith("file:")
+        name = re.sub(r"^/?\$\{(PWD|PROJECT_ROOT)\}", ".", unquote(re.sub(r"^file:(//)?", "", name)))
+        for base in sorted({script.ROOT, folder}):
+            path = os.path.normpath(os.path.join(base, os.path.expandvars(name)))
+            if not name or not (os.path.isdir(path) or os.path.isfile(path) and (is_url or "[" in line)):
+                continue
+            if states.is_within(path, script.ROOT):
+                files = states.below(states.manifest(), os.path.relpath(path, script.ROOT))
+                # The script is run from the project, where the record of dependencies covers it.
+                yield digest(*sorted(item for item in files.items() if item[0] != main))
+            else:
+                yield fingerprint(path)

@@ -13,8 +13,9 @@ import time
 from .. import _http, _settings
 from .._errors import PlatformError, say
 from .._files import sha256_of
-from .results import StoredResult
-from .saving import DOCUMENT, RESULT_TAG
+from .results import StoredResult, metrics_of
+from .saving import DEPENDENCIES, DOCUMENT, RESULT_TAG
+from .values import Decoder, Encoder
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -95,6 +96,13 @@ class Connection:
 
         self._patiently(put)
 
+    def upload_document(self, document: dict[str, Any]) -> tuple[str, int]:
+        """Stores JSON. Returns its SHA-256 and size."""
+        with tempfile.TemporaryDirectory(dir=self.folder) as folder:
+            sha256, size = Encoder(folder).in_file(document)
+            self.upload(folder, sha256)
+        return sha256, size
+
     def fetch(self, sha256: str) -> str:
         """The path of a stored file, which is downloaded once."""
         path = os.path.join(self.folder, os.path.basename(sha256))
@@ -111,17 +119,27 @@ class Connection:
             self._patiently(download)
         return path
 
-    def result(self, run: str, cached: bool, resources: dict[str, Any]) -> Optional[StoredResult]:
-        """The result of a run that has succeeded; None unless all of it is stored."""
+    def _stored(self, run: str) -> tuple[dict[str, Any], dict[str, Any]]:
+        """The tracked run, and the files of its result by name. There are none unless all are stored."""
         tracked = self.find(f"/v1/tracking/{run}") or {}
         folder, _, count = tracked.get("tags", {}).get(RESULT_TAG, "").partition(":")
-        stored = {one["path"]: one for one in tracked.get("artifacts", []) if one["path"].startswith(folder + "/")}
-        document = stored.get(f"{folder}/{DOCUMENT}")
-        if document is None or len(stored) < int(count):
+        own = [one for one in tracked.get("artifacts", []) if one["path"].startswith(folder + "/")]
+        return tracked, {one["path"].partition("/")[2]: one for one in own if len(own) >= int(count)}
+
+    def dependencies(self, run: str) -> Optional[dict[str, Any]]:
+        """The record of what a step has read. Steps of earlier versions have none."""
+        stored = self._stored(run)[1].get(DEPENDENCIES)
+        return Decoder(self.fetch).document(stored["sha256"]) if stored else None
+
+    def result(self, run: str, cached: bool, resources: dict[str, Any]) -> Optional[StoredResult]:
+        """The result of a run that has succeeded; None unless all of it is stored."""
+        tracked, stored = self._stored(run)
+        stored.pop(DEPENDENCIES, None)
+        document = stored.get(DOCUMENT)
+        if document is None:
             return None
         files = {one["sha256"]: one["size_bytes"] for one in stored.values()}
-        logged = tracked["metrics"].items()
-        metrics = {key: float(latest["value"]) for key, latest in logged if not key.startswith(("system/", "system."))}
+        metrics = metrics_of({key: latest["value"] for key, latest in tracked["metrics"].items()})
         is_in_run = _settings.platform_run() is not None
         about = (run, metrics, tracked["params"], cached, resources)
         return StoredResult({"$file": document["sha256"]}, files, self.fetch, is_in_run, *about)

@@ -19,6 +19,9 @@ if TYPE_CHECKING:
     # The arguments of one call, positional and by keyword.
     Call = tuple[tuple[Any, ...], dict[str, Any]]
 
+# Names of the steps and pipelines whose functions this process has used.
+called: set[str] = set()
+
 
 class Step:
     """A function that a pipeline runs as a run of its own. Outside a pipeline it is the plain function."""
@@ -36,12 +39,18 @@ class Step:
         if at_most is not None and (type(at_most) is not int or at_most < 1):
             raise PlatformError(f"@step(at_most={at_most!r}) is not valid; allowed is a whole number from 1")
         functools.update_wrapper(self, function, updated=())
-        self.function = function
+        self._function = function
         self.name: str = function.__name__
         self.resources = resources
         self.cache = cache
         self.by_name = frozenset([by_name] if isinstance(by_name, str) else by_name)
         self.at_most = at_most
+
+    @property
+    def function(self) -> Callable[..., Any]:
+        """The undecorated function."""
+        called.add(self.name)
+        return self._function
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """In a pipeline: runs the step, waits for it, and gives its `Result`."""
@@ -126,6 +135,7 @@ class Pipeline:
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Runs the pipeline: in this run of the platform, as a new run of it, or without one in this process."""
         script.stop_if_defining()
+        called.add(self.name)
         if _process.pipeline is not None:
             return self.function(*args, **kwargs)
         arguments = script.command_line.arguments(self, args, kwargs)

@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 
 from .. import _settings
 from .._errors import PlatformError, reason
-from .._files import sha256_of
+from .._journal import _hash_file
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,6 +25,7 @@ REMEMBERED_FROM_BYTES = 16 << 20
 SETTLED_SECONDS = 2.0
 ANSWER_SECONDS = 60.0
 _URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://\S")
+_WILDCARD = re.compile(r"[*?\[]")
 # Marks of the content in listings of S3, Google Cloud Storage and Azure.
 _CONTENT_MARKS = ("ETag", "etag", "md5Hash", "crc32c")
 
@@ -45,9 +46,8 @@ def _matches(pattern: str) -> list[str]:
     """What a pattern such as `/data/*.csv` stands for."""
     import glob
 
-    return (
-        sorted(glob.glob(pattern, recursive=True)) if "*" in pattern and "/" in pattern and " " not in pattern else []
-    )
+    is_pattern = _WILDCARD.search(pattern) and "/" in pattern and " " not in pattern
+    return sorted(glob.glob(pattern, recursive=True)) if is_pattern else []
 
 
 def shown(address: str) -> str:
@@ -93,14 +93,14 @@ def _of_path(path: str) -> str:
 def _of_file(path: str) -> str:
     about = os.stat(path)
     if about.st_size < REMEMBERED_FROM_BYTES or time.time() - about.st_ctime < SETTLED_SECONDS:
-        return sha256_of(path)
+        return _hash_file(path)[0]
     version = digest(os.path.realpath(path), about.st_ino, about.st_size, about.st_mtime_ns, about.st_ctime_ns)
     note = os.path.join(_settings.cache_folder(), "fingerprints", version)
     with contextlib.suppress(OSError), open(note, encoding="ascii") as file:
         remembered = file.read()
         if len(remembered) == 64:
             return remembered
-    found = sha256_of(path)
+    found = _hash_file(path)[0]
     with contextlib.suppress(OSError):
         os.makedirs(os.path.dirname(note), exist_ok=True)
         with open(note, "w", encoding="ascii") as file:
@@ -131,7 +131,7 @@ def _of_store(url: str) -> str:
             f"cannot read {shown(url)} without fsspec; add the store's package, such as s3fs, to requirements.txt"
         ) from None
     store, path = fsspec.core.url_to_fs(url, skip_instance_cache=True)
-    found = store.glob(path, detail=True) if "*" in path else store.find(path, detail=True)
+    found = store.glob(path, detail=True) if _WILDCARD.search(path) else store.find(path, detail=True)
     if not found:
         raise PlatformError(f"nothing is at {shown(url)}")
     marks = []

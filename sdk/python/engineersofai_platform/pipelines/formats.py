@@ -6,6 +6,7 @@ Nothing is imported that the value's own module has not imported already, except
 from __future__ import annotations
 
 import importlib
+import json
 import os
 import sys
 
@@ -28,6 +29,9 @@ else:
     from collections import namedtuple
 
     Format = namedtuple("Format", "ending fits write read runs_code")
+
+# What `save_pretrained` leaves out.
+_STATE = "platform_state.json"
 
 
 def _is(module: str, *names: str) -> Callable[[Any], bool]:
@@ -62,6 +66,32 @@ def _of(module: str) -> Any:
     return importlib.import_module(module)
 
 
+def _write_pandas(table: Any, path: str) -> None:
+    """Raises unless the file reads back the same: which dtypes survive depends on the versions of both libraries."""
+    pandas = _of("pandas")
+    table.to_parquet(path, engine="pyarrow")
+    back = pandas.read_parquet(path)
+    pandas.testing.assert_frame_equal(back, table, check_exact=True, check_index_type=True, check_column_type=True)
+    for name in table.columns:
+        one, other = table[name], back[name]
+        # The comparison above accepts None for NaN, and another class of time zone.
+        is_same = type(getattr(one.dtype, "tz", None)) is type(getattr(other.dtype, "tz", None))
+        if not is_same or one.dtype == object and any(type(a) is not type(b) for a, b in zip(one, other)):
+            raise ValueError(f"Parquet changes the column {name}")
+
+
+def _write_arrow(table: Any, path: str) -> None:
+    _of("pyarrow.parquet").write_table(table, path)
+    if not _of("pyarrow.parquet").read_schema(path).equals(table.schema):
+        raise ValueError("Parquet changes the schema")
+
+
+def _write_polars(table: Any, path: str) -> None:
+    table.write_parquet(path)
+    if _of("polars").read_parquet(path, n_rows=1).schema != table.schema:
+        raise ValueError("Parquet changes the schema")
+
+
 def _write_bytes(value: bytes, path: str) -> None:
     with open(path, "wb") as file:
         file.write(value)
@@ -92,7 +122,31 @@ def _write_pretrained(value: Any, path: str) -> None:
 
     with tempfile.TemporaryDirectory(dir=os.path.dirname(path)) as folder:
         value.save_pretrained(folder)
+        if _is("torch.nn", "Module")(value):
+            state = {
+                "training": [name for name, module in value.named_modules() if module.training],
+                "frozen": [name for name, weight in value.named_parameters() if not weight.requires_grad],
+            }
+        else:
+            state = {name: getattr(value, name) for name in ("padding_side", "truncation_side") if hasattr(value, name)}
+        _write_bytes(json.dumps(state).encode(), os.path.join(folder, _STATE))
         pack(folder, path)
+
+
+def _read_pretrained(path: str, kind: Any) -> Any:
+    folder = unpacked(path, "model")
+    file = os.path.join(folder, _STATE)
+    state = json.loads(_read_bytes(file, None)) if os.path.exists(file) else {}
+    if "frozen" not in state:
+        return kind.from_pretrained(folder, **state)
+    # Before version 5 the default is float32, whatever was saved.
+    options = {"torch_dtype": "auto"} if _of("transformers").__version__.startswith("4.") else {}
+    model = kind.from_pretrained(folder, **options)
+    for name, module in model.named_modules():
+        module.training = name in state["training"]
+    for name, weight in model.named_parameters():
+        weight.requires_grad_(name not in state["frozen"])
+    return model
 
 
 def _write_pickle(value: Any, path: str) -> None:
@@ -115,21 +169,21 @@ FORMATS = {
     "pandas": Format(
         "parquet",
         _is_plain_table,
-        lambda value, path: value.to_parquet(path, engine="pyarrow"),
+        _write_pandas,
         lambda path, kind: _of("pandas").read_parquet(path),
         False,
     ),
     "polars": Format(
         "parquet",
         _is_exactly("polars", "DataFrame"),
-        lambda value, path: value.write_parquet(path),
+        _write_polars,
         lambda path, kind: _of("polars").read_parquet(path),
         False,
     ),
     "arrow": Format(
         "parquet",
         _is_exactly("pyarrow", "Table"),
-        lambda value, path: _of("pyarrow.parquet").write_table(value, path),
+        _write_arrow,
         lambda path, kind: _of("pyarrow.parquet").read_table(path),
         False,
     ),
@@ -140,16 +194,12 @@ FORMATS = {
         lambda path, kind: _of("numpy").load(path),
         False,
     ),
-    "xgboost": Format(
-        "ubj",
-        _is_exactly("xgboost", "Booster", "XGBClassifier", "XGBRegressor", "XGBRanker"),
-        lambda value, path: value.save_model(path),
-        _read_xgboost,
-        True,
-    ),
+    # Only read, for results of earlier versions: XGBoost's own format drops parameters such as `missing`.
+    "xgboost": Format("ubj", lambda value: False, _write_bytes, _read_xgboost, True),
     "lightgbm": Format(
         "txt",
-        _is_exactly("lightgbm", "Booster"),
+        # The text has no validation scores, and no trees after the best iteration.
+        lambda value: _is_exactly("lightgbm", "Booster")(value) and value.best_iteration <= 0 and not value.best_score,
         lambda value, path: value.save_model(path),
         lambda path, kind: _of("lightgbm").Booster(model_file=path),
         False,
@@ -165,7 +215,7 @@ FORMATS = {
         "tar",
         lambda value: type(value).__module__.startswith("transformers.models.") and hasattr(value, "save_pretrained"),
         _write_pretrained,
-        lambda path, kind: kind.from_pretrained(unpacked(path, "model")),
+        _read_pretrained,
         True,
     ),
     "keras": Format("keras", _is("keras", "Model"), lambda value, path: value.save(path), _read_keras, True),
@@ -186,7 +236,7 @@ FORMATS = {
     "pickle": Format("pkl", lambda value: True, _write_pickle, _read_pickle, True),
 }
 # Formats that are read by a method of the value's class.
-_NEED_CLASS = ("xgboost", "transformers")
+_NEED_CLASS = ("transformers",)
 
 
 def _is_state_dict(value: Any) -> bool:

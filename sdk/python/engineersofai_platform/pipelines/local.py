@@ -1,22 +1,59 @@
-"""Runs a pipeline in this process, without cache: under `--dev`, and where there is no platform."""
+"""Runs a pipeline in this process, without cache: under `--dev`, and where there is no platform.
+
+Arguments and results are stored and loaded as on the platform, so that a step gets the same values in both.
+"""
 
 from __future__ import annotations
 
+import atexit
+import functools
+import inspect
+import os
+import shutil
+import tempfile
 import threading
+import time
 
 from .. import _process
 from .._deployments import Deployment, not_released
-from .._errors import say
+from .._errors import PlatformError, say
 from .._starting import lending, training_run
-from .results import LocalResult, Result, failure
+from . import saving, variables
+from .results import LocalResult, Result, StoredResult, failure, metrics_of
+from .values import Decoder, Encoder
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    import inspect
     from collections.abc import Iterable
     from typing import Any
 
     from .declaring import Call, Pipeline, Step
+
+
+@functools.cache
+def _folder() -> str:
+    """Where values are stored. A result may outlive its pipeline and go into another."""
+    folder = tempfile.mkdtemp(prefix="platform-pipeline-")
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    return folder
+
+
+def _fetch(sha256: str) -> str:
+    return os.path.join(_folder(), sha256)
+
+
+def _warn(step: Step, error: PlatformError) -> None:
+    say(f"step {step.name} would fail on the platform: {error}", once=("unstorable", step.name))
+
+
+def _copied(step: Step, value: Any) -> Any:
+    """An argument as the process of a step would load it."""
+    try:
+        expression = Encoder(_folder()).encode(value)
+    except PlatformError as error:
+        _warn(step, error)
+        return _loaded(value)
+    return Decoder(_fetch).decode(expression)
 
 
 class Local:
@@ -38,23 +75,41 @@ class Local:
 
     def run(self, step: Step, calls: Iterable[Call], count: int) -> list[Result]:
         """Calls a step, once for each call."""
+        before = variables.snapshot()
         self._in_step.add(threading.get_ident())
         try:
-            return [self._call(step, _loaded(args), _loaded(kwargs)) for args, kwargs in calls]
+            return [self._call(step, args, kwargs) for args, kwargs in calls]
         finally:
             self._in_step.discard(threading.get_ident())
+            for name in variables.modified_since(before):
+                say(
+                    f"step {step.name} changed the global variable {name}; on the platform, other steps and the "
+                    "pipeline do not see that",
+                    once=("global", name),
+                )
 
     def _call(self, step: Step, args: Any, kwargs: Any) -> Result:
         retries = step.resources.get("retries", 0)
         while True:
+            bound = inspect.signature(step.function).bind(*args, **kwargs)
+            bound.apply_defaults()
             run = training_run(step.name, nested=True)
             metrics: dict[str, float] = {}
             run._recorder.newest = metrics
             try:
                 with run, lending(run):
-                    value = step.function(*args, **kwargs)
-                return LocalResult(value, run.id, metrics, run._params, False, step.resources)
-            except Exception as error:
+                    bound.arguments.update({name: _copied(step, one) for name, one in bound.arguments.items()})
+                    run.log_params(saving.params_of(bound.arguments))
+                    encoder = saving.ResultEncoder(_folder(), time.time())
+                    value = step.function(*bound.args, **bound.kwargs)
+                about = (run.id, metrics_of(metrics), run._params, False, step.resources)
+                try:
+                    document, _ = encoder.in_file({"value": encoder.encode(value)})
+                except PlatformError as error:
+                    _warn(step, error)
+                    return LocalResult(value, *about)
+                return StoredResult({"$file": document}, encoder.files, _fetch, True, *about)
+            except (Exception, SystemExit) as error:
                 if retries == 0:
                     told = _process.traceback_of(error)
                     raise failure(f"step {step.name} failed", run.id, told, type(error)) from None

@@ -8,9 +8,10 @@ import time
 from .. import _process
 from .._errors import PlatformError, say
 from .._starting import training_run
-from . import code, deploying, fingerprints, saving, script
+from . import code, deploying, fingerprints, saving, script, states, variables
+from .cache import Cache, History
 from .connection import Connection, Refusal
-from .requests import Requests
+from .requests import Request, Requests
 from .results import Result, StepFailed, class_named, failure
 
 TYPE_CHECKING = False
@@ -35,13 +36,18 @@ class Remote:
         self._pipeline = pipeline
         self._run = run
         self._connection = Connection()
-        self._spec = self._connection.get(f"/v1/runs/{run}")["spec"]
+        self._history = History(self._connection, pipeline.name, run)
+        self._spec = self._history.spec
+        sha256, size = self._connection.upload_document(states.manifest())
+        self._manifest = {"path": states.MANIFEST, "sha256": sha256, "size_bytes": size}
         self._code: dict[Callable[..., Any], code.Code] = {}
         # How often each step that is never cached has been called with each key.
         self._repeats: collections.Counter[str] = collections.Counter()
 
     def drive(self, arguments: inspect.BoundArguments) -> Any:
         """Calls the pipeline's function."""
+        variables.check_guard(self._pipeline.name)
+        variables.mark_baseline()
         began = time.time()
         with training_run(params=arguments.arguments) as self._tracked, _process.driving(self):
             value = self._pipeline.function(*arguments.args, **arguments.kwargs)
@@ -67,54 +73,61 @@ class Remote:
         requests = Requests(step, self._code[step.function], packages, self._connection)
         is_reserving = any(step.resources.get(name) for name in _RESERVED)
         most = min(step.at_most or (MOST_RESERVING if is_reserving else MOST_OTHERS), MOST_RESERVING)
-        runs = _Runs(self._connection, self._run, step, count, self._tracked.log_progress)
+        runs = _Runs(self._history, step, count, self._tracked.log_progress)
         for place, (args, kwargs) in enumerate(calls):
             runs.wait_until(most - 1)
             if runs.failure is not None:
                 break
-            runs.submit(place, self._completed(step, *requests.make(args, kwargs)))
+            request = requests.make(args, kwargs)
+            self._complete(step, request.body)
+            runs.submit(place, request, _bypass(step, request))
         runs.wait_until(0)
         if runs.failure is not None:
             raise runs.failure
         return [runs.results[place] for place in range(count)]
 
-    def _completed(self, step: Step, request: dict[str, Any], is_data_known: bool) -> dict[str, Any]:
+    def _complete(self, step: Step, request: dict[str, Any]) -> None:
         if not step.cache:
             self._repeats[request["key"]] += 1
             # Nor does it share a run with another pipeline.
             request["key"] = fingerprints.digest(request["key"], self._run, self._repeats[request["key"]])
-        elif script.command_line.is_fresh or not is_data_known:
-            # An earlier attempt of this very run is no cache: it is where the pipeline was.
-            request["newer_than"] = self._run
         tags = {key: value for key, value in self._pipeline.tags.items() if key not in self._spec["tags"]}
         options = {**step.resources, "tags": {**tags, **step.resources.get("tags", {})}}
-        return {**request, "pipeline": self._pipeline.name, "options": options}
+        request.update(pipeline=self._pipeline.name, options=options, files=[*request["files"], self._manifest])
+
+
+def _bypass(step: Step, request: Request) -> Optional[str]:
+    """The reason to use no run of another pipeline, if there is one."""
+    if not step.cache:
+        return "cache=False"
+    if script.command_line.is_fresh:
+        return "--fresh"
+    return f"cannot read {fingerprints.shown(request.unreadable[0])}" if request.unreadable else None
 
 
 class _Runs:
     """The runs for the calls of one step."""
 
-    def __init__(
-        self, connection: Connection, pipeline: str, step: Step, count: int, progress: Callable[[int, int], None]
-    ) -> None:
+    def __init__(self, history: History, step: Step, count: int, progress: Callable[[int, int], None]) -> None:
         self.results: dict[int, Result] = {}
         self.failure: Optional[StepFailed] = None
-        self._connection = connection
-        self._path = f"/v1/pipelines/{pipeline}"
+        self._connection = history.connection
+        self._cache = Cache(history)
+        self._path = f"/v1/pipelines/{history.run}"
         self._step = step
         self._count = count
         self._progress = progress
         # The request of each run that is under way, and the calls that it answers. Equal calls share a run.
-        self._waiting: dict[str, tuple[dict[str, Any], list[int]]] = {}
+        self._waiting: dict[str, tuple[Request, list[int]]] = {}
         # Runs that had succeeded when they were asked for, and runs that repeat one whose result was lost.
         self._known: set[str] = set()
         self._repeated: set[str] = set()
 
-    def submit(self, place: int, request: dict[str, Any]) -> str:
+    def submit(self, place: int, request: Request, bypass: Optional[str]) -> str:
         try:
-            view = self._connection.post(f"{self._path}/steps", request)
+            view = self._connection.post(f"{self._path}/steps", self._cache.decide(request, bypass))
         except Refusal as refusal:
-            raise PlatformError(f"step {request['name']} was refused: {refusal}") from None
+            raise PlatformError(f"step {request.body['name']} was refused: {refusal}") from None
         run: str = view["run"]
         if view["state"] == "succeeded":
             self._known.add(run)
@@ -130,13 +143,14 @@ class _Runs:
             if self._count > 1:
                 self._progress(len(self.results), self._count)
 
-    def _take(self, view: dict[str, Any], request: dict[str, Any], places: list[int]) -> None:
+    def _take(self, view: dict[str, Any], request: Request, places: list[int]) -> None:
         run, name = view["run"], view["name"]
         if view["state"] != "succeeded":
             say(f"{name}: {view['state']} ({run})")
             self.failure = self.failure or self._failure(view)
             return
-        result = self._connection.result(run, view["cached"], self._step.resources)
+        stale = self._cache.stale(view, request)
+        result = None if stale else self._connection.result(run, view["cached"], self._step.resources)
         if result is not None:
             self.results.update(dict.fromkeys(places, result))
             say(f"{name}: {self._how(view)}")
@@ -144,12 +158,15 @@ class _Runs:
         elif run in self._repeated:
             self.failure = self.failure or failure(f"step {name} has ended without a result in {run}", run, "", None)
         else:
-            say(f"{name}: the result of {run} is not stored, so the step runs again")
-            self._repeated.update([self.submit(place, {**request, "newer_than": run}) for place in places])
+            reason = stale or f"the result of {run} is not stored"
+            say(f"{name}: {reason}, so the step runs again")
+            request.body["newer_than"] = run
+            self._repeated.update([self.submit(place, request, reason) for place in places])
 
     def _how(self, view: dict[str, Any]) -> str:
         if view["cached"]:
-            return f"from the cache ({view['run']})"
+            _, separator, caveat = view.get("cache_reason", "").partition("; ")
+            return f"from the cache ({view['run']}){separator}{caveat}"
         if view["run"] in self._known:
             return f"done before ({view['run']})"
         seconds = (view["ended_us"] - view.get("started_us", view["ended_us"])) / 1e6

@@ -9,8 +9,9 @@ import tempfile
 from contextlib import nullcontext
 
 from .._errors import PlatformError, say
-from . import code, fingerprints, script
-from .step import INPUTS
+from . import code, fingerprints, script, variables
+from .states import INPUTS
+from .step import GLOBALS
 from .values import Encoder, text_of
 
 TYPE_CHECKING = False
@@ -28,12 +29,23 @@ MOST_SOURCES, LONGEST_NAME = 100, 128
 _IN_KEY = ("gpus", "gpu_share_milli")
 
 
+class Request:
+    """The `body` for the server, and the addresses among the arguments: fingerprinted, unreadable, or in `by_name`."""
+
+    def __init__(self, body: dict[str, Any], data: dict[str, Optional[str]], by_name: set[str]) -> None:
+        self.body = body
+        self.checked = {address for address, found in data.items() if found}
+        self.unreadable = sorted(data.keys() - self.checked)
+        self.by_name = by_name
+
+
 class _Argument(Encoder):
     """One argument, encoded and uploaded, with the data that it names."""
 
     def __init__(self, value: Any, is_read: bool, connection: Connection) -> None:
         self.value = value
         self.data: dict[str, Optional[str]] = {}
+        self.names: set[str] = set()
         self._is_read = is_read
         with tempfile.TemporaryDirectory(dir=connection.folder) if _may_be_stored(value) else nullcontext() as folder:
             super().__init__(folder)
@@ -42,7 +54,9 @@ class _Argument(Encoder):
                 connection.upload(str(folder), sha256)
 
     def text(self, value: str) -> Any:
-        if self._is_read and fingerprints.names_data(value):
+        if not self._is_read:
+            self.names.add(value)
+        elif fingerprints.names_data(value):
             self._look_at(value)
         return super().text(value)
 
@@ -73,9 +87,15 @@ class Requests:
         if unknown:
             allowed = ", ".join(self._signature.parameters)
             raise PlatformError(f"by_name of step {step.name} names {unknown[0]!r}; allowed are {allowed}")
+        self._globals: list[_Argument] = []
+        for variable in sorted(variables.changed(step), key=lambda one: one[0]):
+            try:
+                self._globals.append(_Argument(variable, False, connection))
+            except PlatformError as error:
+                say(f"steps do not see the change of the global variable {variable[0][2]}: {error}", once=variable[0])
 
-    def make(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[dict[str, Any], bool]:
-        """The request, and whether all of its data could be read."""
+    def make(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Request:
+        """The request for one call."""
         step = self._step
         try:
             bound = self._signature.bind(*args, **kwargs)
@@ -85,13 +105,18 @@ class Requests:
         bound.apply_defaults()
         arguments = {name: self._argument(name, value) for name, value in bound.arguments.items()}
         expressions = {self._marked(name): one.expression for name, one in arguments.items()}
+        if self._globals:
+            expressions[GLOBALS] = [one.expression for one in self._globals]
+        inputs = [*arguments.values(), *self._globals]
         call = text_of(expressions)
-        files = {sha256: size for one in arguments.values() for sha256, size in one.files.items()}
+        files = {sha256: size for one in inputs for sha256, size in one.files.items()}
         data = {address: found for one in arguments.values() for address, found in one.data.items()}
         devices = [step.resources.get(name) for name in _IN_KEY]
         key = fingerprints.digest(self._code.hash, self._packages, devices, call, text_of(sorted(data.items())))
-        if len(call) > LONGEST_CALL:
-            call = self._as_file(expressions, files)
+        # A global variable may hold a credential, which must not appear in the command of a run.
+        if len(call) > LONGEST_CALL or self._globals:
+            sha256, size = self._connection.upload_document({"value": expressions})
+            call, files[sha256] = text_of({"$file": sha256}), size
         sources = [*data.items(), *self._code.files.items()][:MOST_SOURCES]
         request = {
             "function": step.name,
@@ -100,10 +125,10 @@ class Requests:
             "code": self._code.hash,
             "command": _command(step, call),
             "files": [{"path": f"{INPUTS}/{one}", "sha256": one, "size_bytes": files[one]} for one in sorted(files)],
-            "needs": list(dict.fromkeys(run for one in arguments.values() for run in one.needs)),
+            "needs": list(dict.fromkeys(run for one in inputs for run in one.needs)),
             "data": [{"address": fingerprints.shown(address), "fingerprint": found} for address, found in sources],
         }
-        return request, None not in data.values()
+        return Request(request, data, {text for one in arguments.values() for text in one.names})
 
     def _argument(self, name: str, value: Any) -> _Argument:
         if name not in self._last or self._last[name].value is not value:
@@ -119,13 +144,6 @@ class Requests:
             parameter.KEYWORD_ONLY: "=",
         }
         return marks.get(parameter.kind, "") + name
-
-    def _as_file(self, call: dict[str, Any], files: dict[str, int]) -> str:
-        with tempfile.TemporaryDirectory(dir=self._connection.folder) as folder:
-            sha256, size = Encoder(folder).in_file({"value": call})
-            self._connection.upload(folder, sha256)
-        files[sha256] = size
-        return text_of({"$file": sha256})
 
 
 def _command(step: Step, call: str) -> list[str]:

@@ -47,6 +47,11 @@ def class_named(name: str) -> Any:
     return getattr(sys.modules.get(module), name, None)
 
 
+def metrics_of(logged: dict[str, Any]) -> dict[str, float]:
+    """The metrics of a result, from the latest logged values."""
+    return {key: float(value) for key, value in logged.items() if not key.startswith(("system/", "system."))}
+
+
 class Result(Reference):
     """What a step has returned. Give it to other steps as it is: it is loaded where it is used.
 
@@ -110,13 +115,16 @@ class Result(Reference):
 
 
 class LocalResult(Result):
-    """A value in this process."""
+    """A value in this process that cannot be stored."""
 
     __slots__ = ("_value",)
 
     def __init__(self, value: Any, *about: Any) -> None:
         super().__init__(*about)
         self._value = value
+
+    def encoded(self, encoder: Encoder) -> Any:
+        return encoder.encode(self._value)
 
     def load(self, trusted: bool = False) -> Any:
         return self._value

@@ -9,7 +9,8 @@ from .values import Encoder
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from collections.abc import Callable, Mapping
+    from typing import Any, Optional
 
     from .._runs import Run
 
@@ -17,12 +18,20 @@ if TYPE_CHECKING:
 RESULT_TAG = "step.result"
 # The class of the exception with which a step has failed, as `module:name`.
 ERROR_TAG = "step.error"
-DOCUMENT = "value.json"
+DOCUMENT, DEPENDENCIES = "value.json", "dependencies.json"
 # File systems take their times from a clock that lags by a few milliseconds.
 _CLOCK_LAG_SECONDS = 0.05
 
 
-class _ResultEncoder(Encoder):
+def _exists(path: str, stat: Callable[[str], object] = os.stat) -> bool:
+    try:
+        stat(path)
+    except (OSError, ValueError):
+        return False
+    return True
+
+
+class ResultEncoder(Encoder):
     """Stores the files that a result names, because the folders of a run end with it."""
 
     def __init__(self, folder: str, began: float) -> None:
@@ -32,7 +41,8 @@ class _ResultEncoder(Encoder):
         self.names_data = False
 
     def text(self, value: str) -> Any:
-        is_there = len(value) < 4096 and value.strip("./") != "" and os.path.exists(value)
+        # The trace of a step does not see this call, so a result with many strings does not fill its record.
+        is_there = len(value) < 4096 and value.strip("./") != "" and _exists(value)
         if is_there and self._is_scratch(value):
             return self._content(value, "str")
         self.names_data = self.names_data or "://" in value or is_there and os.path.isabs(value)
@@ -63,17 +73,29 @@ class _ResultEncoder(Encoder):
         return self.keep(write, "path")
 
 
-def save(run: Run, value: Any, began: float) -> None:
+def params_of(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """The arguments of a step that are logged as parameters of its run."""
+    return {
+        name.lstrip("="): value
+        for name, value in arguments.items()
+        if isinstance(value, (bool, int, float, str)) or hasattr(value, "isoformat")
+    }
+
+
+def save(run: Run, value: Any, began: float, dependencies: Optional[Callable[[], dict[str, Any]]] = None) -> None:
     """Records a result. `began` is when the function was called."""
-    encoder = _ResultEncoder(run._recorder.journal.files_folder, began)
+    encoder = ResultEncoder(run._recorder.journal.files_folder, began)
     document = {"value": encoder.encode(value)}
     if value is None or encoder.names_data:
         # What the step has made is outside the result, so that two equal results do not mean equal data.
         document["run"] = run.id
-    own, _ = encoder.in_file(document)
+    names = {encoder.in_file(document)[0]: DOCUMENT}
+    if dependencies is not None:
+        # Only now, because storing the value reads the files that it names.
+        names[encoder.in_file(dependencies())[0]] = DEPENDENCIES
     attempt = os.environ.get("PLATFORM_ATTEMPT", "1")
     folder = "result" if attempt == "1" else f"result-{attempt}"
     for sha256, ending in encoder.written.items():
-        name = DOCUMENT if sha256 == own else sha256[:16] + (ending if ending[1:].isalnum() else "")
+        name = names.get(sha256) or sha256[:16] + (ending if ending[1:].isalnum() else "")
         run._record_now("artifact", path=f"{folder}/{name}", sha256=sha256, size_bytes=encoder.files[sha256])
     run.set_tags({RESULT_TAG: f"{folder}:{len(encoder.written)}"})

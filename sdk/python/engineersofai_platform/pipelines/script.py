@@ -12,6 +12,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     import ast
     import inspect
+    from collections.abc import Iterator
     from typing import Any
 
 # The folder in which the run began. The script may leave it.
@@ -47,6 +48,13 @@ def parsed(path: str) -> ast.Module:
 
     with open(path, "rb") as file:
         return ast.parse(file.read(), path)
+
+
+def namespaces() -> Iterator[tuple[str, dict[str, Any]]]:
+    """The loaded modules. Ordinary attribute access would make lazy ones import."""
+    for name, module in list(sys.modules.items()):
+        if issubclass(type(module), types.ModuleType):
+            yield name, types.ModuleType.__getattribute__(module, "__dict__")
 
 
 def as_main(path: str, arguments: list[str]) -> types.ModuleType:
@@ -87,6 +95,8 @@ class CommandLine:
         """The arguments of a call. Parameters of the command line replace those of the script."""
         import inspect
 
+        from .parameters import parse
+
         self.was_called = True
         signature = inspect.signature(pipeline.function)
         bound = signature.bind_partial(*args, **kwargs)
@@ -94,26 +104,12 @@ class CommandLine:
             if name not in signature.parameters:
                 allowed = ", ".join(signature.parameters) or "none"
                 raise PlatformError(f"pipeline {pipeline.name} has no parameter {name!r}; allowed are {allowed}")
-            bound.arguments[name] = _value_of(text, signature.parameters[name])
+            bound.arguments[name] = parse(text, signature.parameters[name])
         bound.apply_defaults()
         for name in signature.parameters:
             if name not in bound.arguments:
                 raise PlatformError(f"pipeline {pipeline.name} needs {name!r}; give it with --param {name}=VALUE")
         return bound
-
-
-def _value_of(text: str, parameter: inspect.Parameter) -> Any:
-    """JSON where it is that, else text. A parameter whose default or annotation is text stays text."""
-    import json
-
-    from .values import Decoder
-
-    try:
-        value = json.loads({"True": "true", "False": "false", "None": "null"}.get(text, text))
-    except ValueError:
-        return text
-    is_text = isinstance(parameter.default, str) or parameter.annotation in (str, "str")
-    return text if is_text and not isinstance(value, (str, dict)) else Decoder(None).decode(value)
 
 
 command_line = CommandLine()

@@ -5,6 +5,7 @@ It needs no network. The node has put the inputs into the project folder, and it
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import json
 import os
@@ -14,7 +15,9 @@ import time
 from .. import _process
 from .._errors import PlatformError
 from .._starting import lending, training_run
-from . import saving, script
+from . import dependencies, saving, script
+from .states import INPUTS, MANIFEST, manifest
+from .tracing import Trace
 from .values import Decoder
 
 TYPE_CHECKING = False
@@ -22,13 +25,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-# Where the node puts the files of the arguments, each under its SHA-256.
-INPUTS = ".platform-inputs"
+# The member of a call that holds global variables. No parameter can have this name.
+GLOBALS = "@globals"
 
 
-def _function(path: str, arguments: list[str], target: str) -> Callable[..., Any]:
+def _function(path: str, arguments: list[str], target: str, trace: Trace) -> Callable[..., Any]:
     module_name, _, name = target.partition(":")
     main = script.as_main(path, arguments)
+    trace.watch(main)
     if module_name == "__main__":
         script.define(main)
     else:
@@ -50,19 +54,40 @@ def _function(path: str, arguments: list[str], target: str) -> Callable[..., Any
     return function
 
 
+def _start_trace() -> Trace:
+    try:
+        with open(os.path.join(script.ROOT, MANIFEST), "rb") as file:
+            trace = Trace(json.load(file))
+    except FileNotFoundError:
+        # The pipeline runs on a node with an earlier version.
+        trace = Trace(manifest())
+    # A step that searches the project for JSON files must not find this one.
+    with contextlib.suppress(OSError):
+        os.remove(os.path.join(script.ROOT, MANIFEST))
+        os.rmdir(os.path.join(script.ROOT, INPUTS))
+    trace.start()
+    return trace
+
+
 def main(path: str, target: str, call: str, *arguments: str) -> int:
     """Runs one step; an exit code. `arguments` are those with which the pipeline's script was started."""
     run = training_run()
     try:
-        function = _function(path, list(arguments), target)
+        trace = _start_trace()
+        function = _function(path, list(arguments), target, trace)
         inputs = Decoder(lambda sha256: os.path.join(script.ROOT, INPUTS, sha256))
         given = inputs.decode(json.loads(call))
-        run.log_params({name.lstrip("="): value for name, value in given.items() if _is_simple(value)})
+        strings = dependencies.strings_in(given)
+        if GLOBALS in given:
+            from . import variables
+
+            variables.apply(given.pop(GLOBALS))
+        run.log_params(saving.params_of(given))
         args, kwargs = _call_of(given)
         began = time.time()
         with lending(run):
             value = function(*args, **kwargs)
-        saving.save(run, value, began)
+        saving.save(run, value, began, lambda: dependencies.record(trace, strings))
     except (Exception, SystemExit) as error:
         # Also `sys.exit(0)`: a step that has no result has not succeeded.
         error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
@@ -87,10 +112,6 @@ def _call_of(given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         else:
             args += value if name.startswith("*") else [value]
     return args, kwargs
-
-
-def _is_simple(value: Any) -> bool:
-    return isinstance(value, (bool, int, float, str)) or hasattr(value, "isoformat")
 
 
 if __name__ == "__main__":

@@ -9,8 +9,9 @@ import sys
 
 from .._errors import PlatformError, say
 from .._sweeps import program
+from . import variables
 from .connection import Connection
-from .values import Encoder, text_of
+from .parameters import unparse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
 def submit(pipeline: Pipeline, arguments: inspect.BoundArguments) -> Optional[Result]:
     """Runs the pipeline on the platform. Gives a reference to what it has returned."""
+    variables.check_guard(pipeline.name)
     main = sys.modules["__main__"]
     is_of_script = vars(main).get(pipeline.name) is pipeline
     file = os.path.abspath(str((main if is_of_script else sys.modules[pipeline.function.__module__]).__file__))
@@ -30,7 +32,7 @@ def submit(pipeline: Pipeline, arguments: inspect.BoundArguments) -> Optional[Re
     command = [program(), "pipelines", "run", "--detach", "--json", "--folder", folder]
     for name, value in arguments.arguments.items():
         if value is not arguments.signature.parameters[name].default:
-            command.append(f"--param={name}={text_of(Encoder(None).encode(value))}")
+            command.append(f"--param={name}={unparse(value, arguments.signature.parameters[name])}")
     command += [f"--tag={key}={value}" for key, value in pipeline.tags.items()]
     command += ["--", f"{os.path.relpath(file, folder)}:{pipeline.name}", *(sys.argv[1:] if is_of_script else [])]
     submitted = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)

@@ -127,8 +127,11 @@ class Encoder:
         content = text_of(document).encode()
         sha256 = hashlib.sha256(content).hexdigest()
         os.makedirs(self.folder, mode=0o700, exist_ok=True)
-        with open(os.path.join(self.folder, sha256), "wb") as file:
+        # Another thread may be reading an equal document.
+        partial = os.path.join(self.folder, ".value-" + os.urandom(8).hex())
+        with open(partial, "wb") as file:
             file.write(content)
+        os.replace(partial, os.path.join(self.folder, sha256))
         self.files[sha256] = len(content)
         self.written[sha256] = ".json"
         return sha256, len(content)

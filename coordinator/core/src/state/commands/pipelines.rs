@@ -6,8 +6,9 @@ use crate::model::{
     ReleasePhase, RunId, STEP_TAG, Step, StepOptions, WorkloadSpec,
 };
 use crate::policy::{Refusal, ensure};
+use crate::state::pipelines::full_key;
 use crate::state::{Event, Outcome, State};
-use platform_spec::{LaunchOptions, check_function_name};
+use platform_spec::{INTEGRITY_LEVEL, LaunchOptions, check_function_name};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -37,6 +38,12 @@ pub struct SubmitStep {
     pub code: String,
     /// Only a run with a higher id is used again.
     pub newer_than: Option<RunId>,
+    /// Why the client reuses a run, or why not. Absent: it checks no candidates, and gets the newest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_reason: Option<String>,
+    /// With `cache_reason`: the only run of another pipeline that the client accepts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reuse: Option<RunId>,
     /// Program and arguments.
     pub command: Vec<String>,
     /// List of the input files.
@@ -57,7 +64,7 @@ impl SubmitStep {
         }
         let data = self.data.iter();
         let data = data.flat_map(|one| std::iter::once(&one.address).chain(&one.fingerprint));
-        let mut texts = data.chain([&self.code]);
+        let mut texts = data.chain([&self.code]).chain(&self.cache_reason);
         let is_short = texts.all(|text| text.len() <= LONGEST_TEXT);
         ensure(is_short && self.data.len() <= MOST_SOURCES, || {
             Refusal::invalid("the step names too much data").allowed(format!(
@@ -121,18 +128,14 @@ impl SubmitStep {
         spec.tags.extend(options.tags);
         Ok(spec)
     }
-
-    /// The client's key, with the parts of the environment that the server decides.
-    fn full_key(&self, spec: &WorkloadSpec) -> String {
-        let parts = (&self.key, &spec.image, &spec.environment, &spec.secrets);
-        let parts = serde_json::to_vec(&parts).expect("text is JSON");
-        blake3::hash(&parts).to_hex().to_string()
-    }
 }
 
 impl Applied for SubmitStep {
     fn feature_level(&self) -> u32 {
-        PIPELINES_LEVEL
+        match self.cache_reason {
+            Some(_) => INTEGRITY_LEVEL,
+            None => PIPELINES_LEVEL,
+        }
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
@@ -140,9 +143,10 @@ impl Applied for SubmitStep {
         let own = state.driving(self.pipeline)?;
         let (tenant, user, home) = (own.tenant.clone(), own.user.clone(), own.home.clone());
         let spec = self.spec(&own.spec)?;
-        let key = self.full_key(&spec);
+        let key = full_key(&self.key, self.options.image.as_deref(), &own.spec);
+        let accepts = |run: &RunId| self.cache_reason.is_none() || self.reuse == Some(*run);
         let mut events = Vec::new();
-        let run = match state.computed(self.pipeline, &tenant, &key, self.newer_than) {
+        let run = match state.computed(self.pipeline, &tenant, &key, self.newer_than, accepts) {
             Some(run) => run,
             None => {
                 // Without a role: the priority is the pipeline's, which has been admitted.
@@ -167,7 +171,7 @@ impl Applied for SubmitStep {
             }
         };
         let pipeline = state.pipelines.begin(self.pipeline, &self.pipeline_name);
-        let is_new = pipeline.take_step(run, &self.needs);
+        let is_new = pipeline.take_step(run, &self.needs, self.cache_reason.clone());
         events.push(Event::StepTaken { run, is_new });
         Ok(events)
     }

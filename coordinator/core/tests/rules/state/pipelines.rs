@@ -44,6 +44,8 @@ pub fn step(pipeline: RunId, key: &str) -> SubmitStep {
         key: key.to_owned(),
         code: "c0de".to_owned(),
         newer_than: None,
+        cache_reason: None,
+        reuse: None,
         command: vec!["python".to_owned()],
         files_sha256: None,
         needs: Vec::new(),
@@ -124,6 +126,33 @@ fn a_result_is_used_again_by_the_same_tenant_in_the_same_environment_unless_it_i
         computed,
         "a pipeline keeps the run that it has used"
     );
+}
+
+#[test]
+fn a_pipeline_reuses_only_the_candidate_that_it_has_checked() {
+    let mut world = world();
+    world.tenant("vision");
+    let checked = |pipeline, reuse| SubmitStep {
+        cache_reason: Some("why".to_owned()),
+        reuse,
+        ..step(pipeline, "a")
+    };
+    let [first, second, third] = [(); 3].map(|()| nightly(&mut world));
+    let older = ask(&mut world, checked(first, None));
+    let newer = ask(&mut world, checked(second, None));
+    assert_ne!(older, newer);
+    assert_eq!(
+        ask(&mut world, checked(first, Some(newer))),
+        older,
+        "its next attempt continues"
+    );
+    let candidates = world.state.cache_candidates(world.run(third), "a", None);
+    assert_eq!(candidates.collect::<Vec<_>>(), [newer, older]);
+    assert_eq!(ask(&mut world, checked(third, Some(older))), older);
+    let used = &world.state.pipelines().runs[&third].steps[&older];
+    assert_eq!(used.cache_reason.as_deref(), Some("why"));
+    let other_tenant = start(&mut world, "vision", pipeline_spec("nightly"));
+    assert_ne!(ask(&mut world, checked(other_tenant, Some(older))), older);
 }
 
 #[test]

@@ -1,0 +1,89 @@
+"""Parses `--param NAME=VALUE` by the annotation of the parameter, or else by the type of its default."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import datetime
+import json
+import pathlib
+import re
+
+from .._errors import PlatformError, say
+from .values import Decoder, Encoder, text_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import inspect
+    from collections.abc import Callable
+    from typing import Any
+
+_BOOLEANS = {
+    **dict.fromkeys(("true", "yes", "on", "y", "t", "1"), True),
+    **dict.fromkeys(("false", "no", "off", "n", "f", "0"), False),
+}
+# How text that is not JSON is read for each type, and what is allowed.
+_READERS: dict[str, tuple[Callable[[str], Any], str]] = {
+    "bool": (lambda text: _BOOLEANS[text.strip().lower()], "true or false, yes or no, on or off, 1 or 0"),
+    "int": (int, "a whole number"),
+    "float": (float, "a number such as 0.5"),
+    "date": (datetime.date.fromisoformat, "a date such as 2026-11-03"),
+    "datetime": (lambda text: datetime.datetime.fromisoformat(text.replace("Z", "+00:00")), "a time in ISO 8601"),
+    "list": (lambda text: list(_literal(text, list, tuple)), 'a list such as [1, 2] or ["a", "b"]'),
+    "tuple": (lambda text: tuple(_literal(text, list, tuple)), 'a list such as [1, 2] or ["a", "b"]'),
+    "dict": (lambda text: _literal(text, dict), 'an object such as {"a": 1}'),
+    "path": (pathlib.Path, "a path"),
+}
+
+
+def _literal(text: str, *kinds: type) -> Any:
+    value = ast.literal_eval(text)
+    if not isinstance(value, kinds):
+        raise ValueError(text)
+    return value
+
+
+def _types(parameter: inspect.Parameter) -> list[str]:
+    """Lower-case names of the allowed types. Annotations are read as text, which is all that postponed ones are."""
+    given = type(parameter.default) if parameter.annotation is parameter.empty else parameter.annotation
+    text = given.__name__ if type(given) is type else re.sub(r"\w+\.", "", str(given))
+    text = re.sub(r"^Union\[(.*)\]$", r"\1", re.sub(r"^Optional\[(.*)\]$", r"\1, None", text))
+    names = re.findall(r"\w+", re.sub(r"\[.*\]", "", text).lower().replace("nonetype", "none").replace("posix", ""))
+    return [*names, "str"] if isinstance(parameter.default, str) else names
+
+
+def parse(text: str, parameter: inspect.Parameter) -> Any:
+    """The value for a parameter. Raises PlatformError if the text does not fit its type."""
+    types = _types(parameter)
+    readers = [_READERS[name] for name in types if name in _READERS]
+    try:
+        value = json.loads({"True": "true", "False": "false", "None": "null"}.get(text, text))
+    except ValueError:
+        pass
+    else:
+        name = "none" if value is None else type(value).__name__
+        is_number = name in ("int", "float") and ("int" in types or "float" in types)
+        is_free = "str" not in types and (not readers or value is None or name == "list")
+        if name in (*types, "str", "dict") or is_number or is_free:
+            return Decoder(None).decode(value)
+    if "str" in types:
+        return text
+    for read, _ in readers:
+        with contextlib.suppress(ValueError, KeyError, SyntaxError, TypeError):
+            return read(text)
+    given = f"--param {parameter.name}={text}"
+    if readers and set(types) <= {*_READERS, "none"}:
+        allowed = ", or ".join(words for _, words in readers)
+        raise PlatformError(f"{given} is not valid; allowed is {allowed}; to pass text, quote it: '\"{text}\"'")
+    if _BOOLEANS.get(text.lower()) is False:
+        say(f"{given} is passed as text, which counts as true; write false, or declare `{parameter.name}: bool`")
+    return text
+
+
+def unparse(value: Any, parameter: inspect.Parameter) -> str:
+    """A text that `parse` reads as exactly this value."""
+    expression = Encoder(None).encode(value)
+    with contextlib.suppress(PlatformError):
+        if type(parse(text_of(expression), parameter)) is type(value):
+            return text_of(expression)
+    return text_of({"$part": [expression, None]})

@@ -1,0 +1,170 @@
+"""Passes global variables from a pipeline to its steps.
+
+The process of a step runs only the top level of the script. Under `--dev` a step also sees what the main guard and the
+pipeline have set since then, so the platform sends those values with each call.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import functools
+import hashlib
+import importlib
+import os
+import pickle
+import re
+import sys
+import types
+
+from .. import _code
+from .._errors import PlatformError
+from . import script, sources
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from typing import Any, Optional
+
+    from .declaring import Step
+
+    # The module, the class or an empty string, and the name of a variable.
+    Name = tuple[str, str, str]
+    Snapshot = dict[Name, tuple[int, str]]
+
+_ENVIRONMENT = "os.environ"
+_MUTATORS = ("update", "append", "extend", "add")
+# The variables after the top level of the script has run.
+baseline: Optional[Snapshot] = None
+
+
+def mark_baseline() -> None:
+    """Takes the baseline, once."""
+    global baseline
+    baseline = snapshot() if baseline is None else baseline
+
+
+def snapshot() -> Snapshot:
+    """The identity and a hash of each variable."""
+    return {name: (id(value), _hash(value)) for name, value in _all()}
+
+
+def _all() -> Iterator[tuple[Name, Any]]:
+    """The global variables and class attributes of the project's modules, and the environment variables."""
+    yield from (((_ENVIRONMENT, "", name), value) for name, value in os.environ.items())
+    for module, namespace in script.namespaces():
+        file = str(namespace.get("__file__"))
+        is_own = file.startswith(script.ROOT + os.sep) and "-packages/" not in file
+        if not is_own or namespace.get("__name__") != module or module.startswith(_code.OWN):
+            continue
+        for name, value in list(namespace.items()):
+            if not name.startswith("__"):
+                yield (module, "", name), value
+            if isinstance(value, type) and value.__module__ == module:
+                yield from (((module, name, key), one) for key, one in list(vars(value).items()) if key[0] != "_")
+
+
+def _hash(value: Any) -> str:
+    content = hashlib.sha256()
+    try:
+        pickle.Pickler(types.SimpleNamespace(write=content.update), protocol=5).dump(value)
+    except Exception:  # each class has its own error; such a value is compared by identity
+        return f"{id(value)} {len(value) if type(value) in (list, dict) else ''}"
+    return content.hexdigest()
+
+
+def modified_since(before: Snapshot) -> list[str]:
+    """The names of the global variables whose values have changed."""
+    known = ((name, value) for name, value in _all() if name in before and name[0] != _ENVIRONMENT)
+    return [name[2] for name, value in known if _hash(value) != before[name][1]]
+
+
+def _targets(nodes: Iterable[ast.AST]) -> Iterator[str]:
+    """The source of each expression that is assigned to, or that adds to a container."""
+    for node in nodes:
+        if isinstance(getattr(node, "ctx", None), ast.Store) or getattr(node, "attr", "") in _MUTATORS:
+            yield ast.unparse(node)
+
+
+@functools.cache
+def _script(*functions: str) -> tuple[set[str], set[str], set[str]]:
+    """The globals of the script that these functions may use, its string literals, and the names that it modifies."""
+    main = vars(sys.modules["__main__"])
+    if not os.path.isfile(main.get("__file__", "")):
+        return set(), set(), set()
+    tree = script.parsed(main["__file__"])
+    kept = sources.statements(main["__file__"], sources.decorators(main), functions)
+    used = {name for one in kept if not script.is_main_guard(one) for name in _code.used(one)}
+    modified = set(re.findall(r"\w+", " ".join(one for one in _targets(ast.walk(tree)) if not one.isidentifier())))
+    return used | (sources.strings(kept) if "globals" in used else set()), sources.strings([tree]), modified
+
+
+def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
+    """Each variable that the step's process would not have: its name, whether it was modified in place, its value."""
+    if baseline is None or step.function.__module__.startswith(_code.OWN):
+        return
+    used, literals, modified = _script(step.name, sources.ANY_NAME)
+    modules = {module for module, _, _ in baseline}
+    for name, value in _all():
+        module, owner, key = name
+        if module == _ENVIRONMENT:
+            # Libraries set many, and would set them again.
+            is_wanted = key in literals
+        elif module == "__main__":
+            is_wanted = (module, "", owner) in baseline if owner else key in used
+        else:
+            is_wanted = module in modules and not isinstance(value, types.ModuleType)
+        # There is no baseline for a module that was imported later, or for a step whose process does not run the script.
+        is_unknown = module != "__main__" and (module not in modules or step.function.__module__ != "__main__")
+        is_assigned = is_unknown and key in modified and not isinstance(value, (type, types.ModuleType))
+        identity, before = baseline.get(name, (0, ""))
+        if is_assigned or is_wanted and _hash(value) != before:
+            yield name, identity == id(value), _Import(value) if isinstance(value, types.ModuleType) else value
+
+
+class _Import:
+    """Is unpickled as a module."""
+
+    def __init__(self, module: types.ModuleType) -> None:
+        self._name = module.__name__
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return importlib.import_module, (self._name,)
+
+
+def apply(variables: list[tuple[Name, bool, Any]]) -> None:
+    """Sets what `changed` has found, in the process of a step."""
+    for (module, owner, name), is_in_place, value in variables:
+        if module == _ENVIRONMENT:
+            os.environ[name] = value
+            continue
+        # A step with other packages may be unable to import a module that only the pipeline uses.
+        with contextlib.suppress(ImportError):
+            target = importlib.import_module(module)
+            target = getattr(target, owner) if owner else target
+            current: Any = vars(target).get(name)
+            # Default arguments and other objects may refer to the same container.
+            if is_in_place and type(current) is type(value) and type(value) in (dict, list, set):
+                current.clear()
+                (current.extend if type(value) is list else current.update)(value)
+            else:
+                setattr(target, name, value)
+
+
+def check_guard(pipeline: str) -> None:
+    """Raises if the main guard sets a variable that steps use, in a script that plain `python` started."""
+    main = vars(sys.modules["__main__"])
+    if baseline is not None or not os.path.isfile(main.get("__file__", "")):
+        return
+    body = script.parsed(main["__file__"]).body
+    nodes = [node for guard in filter(script.is_main_guard, body) for node in ast.walk(guard)]
+    assigned = {re.split(r"\W", target)[0] for target in _targets(nodes)} - {"os", "sys"}
+    called = {node.id for node in nodes if isinstance(node, ast.Name)} - {pipeline}
+    for function in (one for one in body if isinstance(one, ast.FunctionDef) and one.name in called):
+        assigned.update(name for node in ast.walk(function) if isinstance(node, ast.Global) for name in node.names)
+    lost = ", ".join(sorted(assigned & _script(pipeline)[0]))
+    if lost:
+        raise PlatformError(
+            f'the script sets {lost} under `if __name__ == "__main__"`, which the steps would not see; pass the value '
+            f"as an argument, or start it with: platform pipelines run {os.path.relpath(main['__file__'])}"
+        )
