@@ -138,6 +138,7 @@ pub async fn to_the_leader(State(app): State<App>, mut request: Request, next: N
 /// Whether a call is answered from the state, without a change that would prove who leads.
 fn is_read(request: &Request) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD)
+        || request.uri().path().starts_with("/v1/search/")
         || is_grpc(request.headers()) && !is_session(request)
 }
 

@@ -151,7 +151,7 @@ fn take_varint(rest: &mut &[u8]) -> Result<u64, DamagedChunk> {
 
 /// Thins a series of known length as it streams by, in memory that depends only on what is kept. The
 /// first and last points stay; between them each of equal stretches gives its smallest and largest
-/// value, in the order they came, so that no spike is thinned away.
+/// value and its first NaN, in the order they came, so that no spike or divergence is thinned away.
 pub(crate) struct Thinner {
     total: u64,
     max: usize,
@@ -160,6 +160,7 @@ pub(crate) struct Thinner {
     bucket: u64,
     least: Option<(u64, Point)>,
     most: Option<(u64, Point)>,
+    nan: Option<(u64, Point)>,
     kept: Vec<Point>,
 }
 
@@ -174,6 +175,7 @@ impl Thinner {
             bucket: 0,
             least: None,
             most: None,
+            nan: None,
             kept: Vec::with_capacity(max.min(usize::try_from(total).unwrap_or(max))),
         }
     }
@@ -206,10 +208,12 @@ impl Thinner {
                 self.flush();
                 self.bucket = bucket;
             }
-            // A NaN is kept only while nothing comparable has come.
+            if point.value.is_nan() {
+                self.nan.get_or_insert((index, point));
+                return;
+            }
             let replaces = |held: Option<(u64, Point)>, smaller: bool| match held {
                 None => true,
-                Some((_, held)) if held.value.is_nan() => !point.value.is_nan(),
                 Some((_, held)) if smaller => point.value < held.value,
                 Some((_, held)) => point.value > held.value,
             };
@@ -223,22 +227,26 @@ impl Thinner {
     }
 
     fn flush(&mut self) {
-        match (self.least.take(), self.most.take()) {
-            (Some((at, point)), Some((other_at, _))) if at == other_at => self.kept.push(point),
-            (Some((least_at, least)), Some((most_at, most))) => {
-                if least_at < most_at {
-                    self.kept.extend([least, most]);
-                } else {
-                    self.kept.extend([most, least]);
-                }
-            }
-            _ => {}
-        }
+        let held = [self.least.take(), self.most.take(), self.nan.take()];
+        let mut held: Vec<(u64, Point)> = held.into_iter().flatten().collect();
+        held.sort_unstable_by_key(|(at, _)| *at);
+        held.dedup_by_key(|(at, _)| *at);
+        self.kept.extend(held.into_iter().map(|(_, point)| point));
     }
 
-    /// What was kept, in the order logged.
-    pub(crate) fn finish(self) -> Vec<Point> {
-        self.kept
+    /// The remaining points, in order.
+    pub(crate) fn finish(mut self) -> Vec<Point> {
+        self.flush();
+        if self.kept.len() <= self.max {
+            return self.kept;
+        }
+        // Stretches with a NaN give three points, so there have to be fewer stretches.
+        let mut coarser = Self::new(self.kept.len() as u64, self.max);
+        coarser.buckets = (self.max.saturating_sub(2) / 3) as u64;
+        for point in self.kept {
+            coarser.push(point);
+        }
+        coarser.kept
     }
 }
 
@@ -338,6 +346,29 @@ mod tests {
         let mut lying = vec![VERSION];
         push_varint(&mut lying, u64::MAX);
         assert!(unpack(&lying, &mut Vec::new()).is_err());
+    }
+
+    #[test]
+    fn thinning_keeps_a_single_nan_and_the_spikes_next_to_it() {
+        let mut thinner = Thinner::new(10_000, 100);
+        for step in 0..10_000 {
+            let value = match step {
+                5_000 => -9.0,
+                5_001 => f64::NAN,
+                5_002 => 9.0,
+                _ => (step as f64).sin(),
+            };
+            thinner.push(Point {
+                step,
+                time_us: 0,
+                value,
+            });
+        }
+        let steps: Vec<i64> = thinner.finish().iter().map(|point| point.step).collect();
+        assert!(steps.len() <= 100 && steps.is_sorted(), "{steps:?}");
+        for step in [0, 5_000, 5_001, 5_002, 9_999] {
+            assert!(steps.contains(&step), "{step} is not in {steps:?}");
+        }
     }
 
     #[test]

@@ -7,6 +7,11 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+/// SQLite limits the depth of an expression to 1,000.
+const MAX_COMPARISONS: usize = 500;
+/// Matching takes time in proportion to the length of the pattern times that of the text.
+const MAX_PATTERN_BYTES: usize = 1_000;
+
 /// What a comparison looks at, and a list is sorted by.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Field {
@@ -108,12 +113,34 @@ impl Relation {
     }
 }
 
+/// A number that is stored as text. The integer separates values above 2^53, such as seeds, that round to one float.
+#[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
+pub(super) struct Numeral(f64, i128);
+
+impl Numeral {
+    fn new(text: &str, rounded: f64) -> Self {
+        Self(rounded, text.parse().unwrap_or(rounded as i128))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        Some(Self::new(text, text.parse().ok()?))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Test {
     Number(Relation, f64),
+    /// A text, such as a parameter, compared as a number.
+    Numeral(Relation, Numeral),
     Text(Relation, String),
-    Like { pattern: String, any_case: bool },
-    In { values: Vec<String>, is_in: bool },
+    Like {
+        pattern: String,
+        any_case: bool,
+    },
+    In {
+        values: Vec<String>,
+        is_in: bool,
+    },
     Present(bool),
 }
 
@@ -128,10 +155,6 @@ impl Test {
             (Self::Number(relation, value), Cell::Number(found)) => {
                 relation.holds(found.partial_cmp(value))
             }
-            // A parameter that looks like a number.
-            (Self::Number(relation, value), Cell::Text(text)) => text
-                .parse()
-                .is_ok_and(|found: f64| relation.holds(found.partial_cmp(value))),
             (_, Cell::AnyOf(texts)) => texts.iter().any(|text| self.fits(text)),
             (_, Cell::Text(text)) => self.fits(&text),
             (_, Cell::Number(_)) => false,
@@ -146,6 +169,9 @@ impl Test {
             }
             Self::Like { pattern, .. } => is_like(text, pattern),
             Self::In { values, is_in } => values.iter().any(|value| value == text) == *is_in,
+            Self::Numeral(relation, value) => {
+                Numeral::parse(text).is_some_and(|found| relation.holds(found.partial_cmp(value)))
+            }
             Self::Number(..) | Self::Present(_) => false,
         }
     }
@@ -197,6 +223,11 @@ impl Filter {
             return Ok(Self(tests));
         }
         loop {
+            if tests.len() == MAX_COMPARISONS {
+                return Err(format!(
+                    "the filter has more than {MAX_COMPARISONS} comparisons; use fewer, or `in` with a list"
+                ));
+            }
             let parsed = reader.comparison(grammar);
             tests.push(parsed.map_err(|why| format!("filter {text:?} cannot be read: {why}"))?);
             if reader.is_at_end() {
@@ -210,6 +241,15 @@ impl Filter {
                 ));
             }
         }
+    }
+
+    /// A filter for the runs with these ids.
+    pub fn of_runs(values: Vec<String>) -> Self {
+        let test = Test::In {
+            values,
+            is_in: true,
+        };
+        Self(vec![(Field::Attribute("run_id"), test)])
     }
 
     /// Whether everything fits.
@@ -241,6 +281,8 @@ pub struct Order {
     pub field: Field,
     /// Largest first.
     pub is_descending: bool,
+    /// Whether texts that are numbers are sorted by value, before other texts. MLflow sorts them as text.
+    pub is_numeric: bool,
 }
 
 impl Order {
@@ -256,6 +298,7 @@ impl Order {
         let is_descending = !reader.takes_word("asc") && reader.takes_word("desc");
         if reader.is_at_end() {
             Ok(Self {
+                is_numeric: !grammar.is_strict && matches!(field, Field::Param(_)),
                 field,
                 is_descending,
             })
@@ -283,6 +326,15 @@ pub fn compare(orders: &[Order], one: &impl Entity, other: &impl Entity) -> Orde
         }
         let found = match (&one, &other) {
             (Some(Cell::Number(one)), Some(Cell::Number(other))) => one.partial_cmp(other),
+            (Some(Cell::Text(one)), Some(Cell::Text(other))) if order.is_numeric => {
+                let number = |text: &str| Numeral::parse(text).filter(|number| !number.0.is_nan());
+                match (number(one), number(other)) {
+                    (Some(one), Some(other)) => one.partial_cmp(&other),
+                    (Some(_), None) => return Ordering::Less,
+                    (None, Some(_)) => return Ordering::Greater,
+                    (None, None) => Some(one.cmp(other)),
+                }
+            }
             (Some(Cell::Text(one)), Some(Cell::Text(other))) => Some(one.cmp(other)),
             _ => None,
         };
@@ -474,6 +526,9 @@ impl<'a> Reader<'a> {
             return Err("a number is not like a text".to_owned());
         }
         let pattern = self.text()?;
+        if pattern.len() > MAX_PATTERN_BYTES {
+            return Err(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
+        }
         Ok(Test::Like { pattern, any_case })
     }
 
@@ -517,8 +572,9 @@ impl<'a> Reader<'a> {
         let word = self.word();
         let number = word.parse::<f64>();
         match number {
-            Ok(number) if kind == Kind::Number || kind == Kind::Text && !grammar.is_strict => {
-                Ok(Test::Number(relation, number))
+            Ok(number) if kind == Kind::Number => Ok(Test::Number(relation, number)),
+            Ok(number) if kind == Kind::Text && !grammar.is_strict => {
+                Ok(Test::Numeral(relation, Numeral::new(word, number)))
             }
             Ok(_) => Err(format!("{word} is compared with a text; write '{word}'")),
             Err(_) if kind == Kind::Number => Err(format!("{word:?} is not a number")),

@@ -7,4 +7,4 @@ mod sql;
 
 pub use filter::{Cell, Entity, Field, Filter, Grammar, Kind, Order, compare};
 pub(crate) use runs::param_text;
-pub use runs::{Found, RUNS, RUNS_OF_MLFLOW, RunSearch, Stage, plain_param};
+pub use runs::{Candidate, Found, RUNS, RUNS_OF_MLFLOW, RunSearch, Stage, plain_param};

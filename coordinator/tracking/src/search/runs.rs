@@ -94,9 +94,10 @@ pub struct Found {
 }
 
 /// A run with what the search looks at.
-struct Candidate<'a> {
+pub struct Candidate<'a> {
     id: i64,
-    summary: RunSummary,
+    /// The run, without its tags.
+    pub summary: RunSummary,
     /// Sorted.
     fields: &'a [&'a Field],
     /// In the order of the fields.
@@ -173,6 +174,49 @@ impl Entity for Candidate<'_> {
 }
 
 impl Tracking {
+    /// Passes every run that fits `filter` to `visit`, newest first and in batches, with the values of `fields`. It is for
+    /// searches that also depend on data outside the database.
+    ///
+    /// # Errors
+    ///
+    /// The database cannot be read.
+    pub async fn scan(
+        &self,
+        filter: Filter,
+        fields: &[Field],
+        mut visit: impl FnMut(&[Candidate<'_>]) + Send,
+    ) -> Result<(), TrackingError> {
+        let search = RunSearch {
+            filter,
+            ..RunSearch::default()
+        };
+        let mut fields: Vec<&Field> = search.filter.fields().chain(fields).collect();
+        fields.sort_unstable();
+        fields.dedup();
+        let mut snapshot = self.read().await?;
+        let mut reading = search.reading(&mut snapshot, i64::MAX, usize::MAX).await?;
+        let mut place = Place {
+            started_us: i64::MAX,
+            id: i64::MAX,
+            skip: 0,
+        };
+        loop {
+            let rows = reading.batch(&mut snapshot, place, BATCH).await?;
+            let Some(last) = rows.last() else {
+                return Ok(());
+            };
+            // SQLite seeks by only one of the two upper bounds.
+            (place.id, reading.newest) = (last.run.id, last.run.id);
+            let mut runs = Vec::with_capacity(rows.len());
+            for row in rows {
+                runs.push(Candidate::new(row, &fields, &reading.joined)?);
+            }
+            look_up(&mut snapshot, &fields, &reading.joined, &mut runs).await?;
+            runs.retain(|run| search.filter.holds(run));
+            visit(&runs);
+        }
+    }
+
     /// Searches runs. `sees` tells which of them the caller may see.
     ///
     /// # Errors

@@ -195,7 +195,7 @@ impl Plan {
                     values,
                     is_in: true,
                 },
-            ) if values.len() <= 1_000 => {
+            ) if !values.is_empty() && self.values.len() + values.len() <= 2_000 => {
                 let first = self.first_value + self.values.len();
                 self.values.extend(values.iter().cloned());
                 format!("{value} IN {}", placeholders(first, 1, values.len()))

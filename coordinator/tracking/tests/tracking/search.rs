@@ -2,12 +2,14 @@
 
 use crate::place::{Place, on_each_database};
 use crate::{ana, found, newest};
-use coordinator_tracking::search::{Filter, Order, RUNS, RunSearch, Stage};
+use coordinator_tracking::search::{Candidate, Field, Filter, Order, RUNS, RunSearch, Stage};
 use coordinator_tracking::{Batch, NewRun, Point, RunChange, Tracking};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 on_each_database! {
+    parameters_are_compared_as_exact_numbers,
+    a_scan_visits_runs_with_the_requested_fields,
     runs_are_found_by_what_they_have_recorded,
     pages_stay_what_they_are_while_runs_come,
     a_page_has_what_the_caller_may_see,
@@ -121,6 +123,49 @@ async fn runs_are_found_by_what_they_have_recorded(place: Place) {
         ..search("", "")
     };
     assert_eq!(found(&tracking, &deleted).await.unwrap(), ["run-4"]);
+}
+
+async fn parameters_are_compared_as_exact_numbers(place: Place) {
+    let tracking = place.open().await;
+    let values = [
+        "9007199254740993",
+        "9007199254740992",
+        "auto",
+        "128",
+        "16",
+        "1e-05",
+    ];
+    for (number, value) in (1..).zip(values) {
+        run(&tracking, number, 0.0, value, "nlp").await;
+    }
+    for (filter, order, expected) in [
+        ("", "params.lr", "run-6 run-5 run-4 run-2 run-1 run-3"),
+        ("", "params.lr desc", "run-1 run-2 run-4 run-5 run-6 run-3"),
+        ("params.lr = 9007199254740993", "", "run-1"),
+        ("params.lr = 16.0", "", "run-5"),
+    ] {
+        let runs = found(&tracking, &search(filter, order)).await.unwrap();
+        assert_eq!(runs.join(" "), expected, "{filter} by {order}");
+    }
+}
+
+async fn a_scan_visits_runs_with_the_requested_fields(place: Place) {
+    let tracking = four(&place).await;
+    let filter = search("tags.team = 'nlp' and metrics.`val loss` > 0", "").filter;
+    let fields: Vec<Field> = filter.fields().cloned().collect();
+    for (scope, expected) in [
+        (Filter::default(), "run-4 run-1"),
+        (Filter::of_runs(vec!["run-1".to_owned()]), "run-1"),
+        (Filter::of_runs(Vec::new()), ""),
+    ] {
+        let mut ids = Vec::new();
+        let visit = |runs: &[Candidate<'_>]| {
+            let runs = runs.iter().filter(|run| filter.holds(*run));
+            ids.extend(runs.map(|run| run.summary.run.clone()));
+        };
+        tracking.scan(scope, &fields, visit).await.unwrap();
+        assert_eq!(ids.join(" "), expected);
+    }
 }
 
 async fn pages_stay_what_they_are_while_runs_come(place: Place) {
