@@ -1,6 +1,9 @@
 // Requests to the server. Every other module asks through this one, so that a session that has ended shows the
 // login page wherever it is noticed.
 
+import { row } from "./rows.js";
+
+/** @import { Row } from "./rows.js" */
 /** @import { ErrorBody } from "./types.js" */
 
 /** An answer of the server that is an error, with what it says to do about it. */
@@ -12,6 +15,28 @@ export class ApiError extends Error {
     this.hint = body.hint;
     this.allowed = body.allowed;
   }
+}
+
+/**
+ * Parses a response. Numeric parameters of runs stay text: `JSON.parse` would round a 64-bit seed and turn `1.0` into `1`.
+ *
+ * @param {string} text
+ * @returns {any}
+ */
+export function parse(text) {
+  const parsed = JSON.parse(text);
+  if (!/"param(eter)?s":\{"/.test(text)) return parsed;
+  /** @param {any} value @param {any} literal  the same value, with its numbers as text */
+  const restore = (value, literal) => {
+    if (value === null || typeof value !== "object") return;
+    for (const key of Object.keys(value)) {
+      const owner = key === "params" ? value.run : key === "parameters" && value.array;
+      if (typeof owner === "string") value[key] = literal[key];
+      else restore(value[key], literal[key]);
+    }
+  };
+  restore(parsed, JSON.parse(text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (token) => (token[0] === '"' ? token : `"${token}"`))));
+  return parsed;
 }
 
 /** @type {() => void} */
@@ -59,7 +84,19 @@ export async function ask(url, options) {
  * @returns {Promise<any>}
  */
 export async function get(path, parameters, signal) {
-  return (await ask(address(path, parameters), { signal })).json();
+  return parse(await (await ask(address(path, parameters), { signal })).text());
+}
+
+/**
+ * Filters, sorts and counts all runs on the server.
+ *
+ * @param {{where?: string, text?: string, sort?: string, array?: string, runs?: string[], limit: number}} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<{rows: Row[], total: number}>}
+ */
+export async function searchRuns(query, signal) {
+  const { runs, total } = await send("POST", "search/runs", query, signal);
+  return { rows: runs.map((/** @type {any} */ one) => row(one.run, one.tracked)), total };
 }
 
 /**
@@ -68,17 +105,18 @@ export async function get(path, parameters, signal) {
  * @param {"POST" | "PUT" | "DELETE"} method
  * @param {string} path
  * @param {unknown} [body]
+ * @param {AbortSignal} [signal]
  * @returns {Promise<any>}
  */
-export async function send(method, path, body) {
+export async function send(method, path, body, signal) {
   const random = crypto.getRandomValues(new Uint8Array(16));
   const key = Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
   /** @type {Record<string, string>} */
   const headers = { "X-Platform-Console": "1", "Idempotency-Key": key };
   if (body !== undefined) headers["Content-Type"] = "application/json";
-  const response = await ask(address(path), { method, headers, body: body === undefined ? undefined : JSON.stringify(body) });
+  const response = await ask(address(path), { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
   const text = await response.text();
-  return text ? JSON.parse(text) : undefined;
+  return text ? parse(text) : undefined;
 }
 
 /** @param {string} part */

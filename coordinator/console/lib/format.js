@@ -65,9 +65,24 @@ export function number(value) {
   return String(Number(value.toPrecision(4)));
 }
 
-/** @param {unknown} value */
+/**
+ * Formats values of one metric with enough digits that different values look different.
+ *
+ * @param {unknown[]} values
+ * @returns {(value: unknown) => string}
+ */
+export function distinguishing(values) {
+  const distinct = [...new Set(values.filter((value) => typeof value === "number"))];
+  let format = number;
+  for (let digits = 5; digits <= 17 && new Set(distinct.map(format)).size < distinct.length; digits++) {
+    format = (value) => (typeof value === "number" ? String(Number.isInteger(value) ? value : Number(value.toPrecision(digits))) : number(value));
+  }
+  return format;
+}
+
+/** A parameter or tag, never rounded. @param {unknown} value */
 export function plain(value) {
-  if (typeof value === "number") return number(value);
+  if (value === "") return '""';
   return typeof value === "string" ? value : JSON.stringify(value) ?? "";
 }
 

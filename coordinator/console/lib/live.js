@@ -2,7 +2,7 @@
 // less often, and so is everything on a page that is left open.
 
 import { useCallback, useLayoutEffect, useRef, useState } from "../vendor/preact-htm.js";
-import { ask } from "./api.js";
+import { ask, parse } from "./api.js";
 
 export const POLL_MS = 5000;
 /** Of the time, no more than this part is spent waiting for the server. */
@@ -119,7 +119,7 @@ export function follow(url, take) {
       await stream(url, signal, (text) => {
         const lines = (rest + text).split("\n");
         rest = lines.pop() ?? "";
-        for (const line of lines) if (line.trim() && !ended && !take(JSON.parse(line))) ended = true;
+        for (const line of lines) if (line.trim() && !ended && !take(parse(line))) ended = true;
       });
     } catch {
       // Whatever the reason, the next attempt shows whether it is over.

@@ -1,28 +1,29 @@
 // Parallel coordinates: each axis is a param or a metric, each run a line that crosses all of them. Pure functions.
 
-import { number, plain } from "./format.js";
+import { distinguishing, plain } from "./format.js";
 
 /**
  * @typedef {{key: string, kind: "linear" | "log" | "names", low: number, high: number, names: string[],
  *   values: number[]}} Axis
- *   `values`: all that occur, if they are few
+ *   `values`: all that occur, ascending
  */
 
 /** Two powers of ten apart, steps of a linear axis can no longer be told from each other. */
 const LOG_FROM = 50;
-/** Up to this number, each value of an axis has a mark of its own. */
-const FEW = 6;
+/** The part of an axis that the text of a mark needs. */
+const MARK_HEIGHT = 0.08;
 
 /** @param {string} key @param {unknown[]} values @returns {Axis} */
 export function axis(key, values) {
-  const present = values.filter((value) => value !== undefined && value !== null && value !== "NaN");
-  if (present.length && present.every((value) => typeof value === "number")) {
-    const numbers = /** @type {number[]} */ (present);
-    const distinct = [...new Set(numbers)];
-    const [low, high] = [Math.min(...numbers), Math.max(...numbers)];
-    return { key, kind: low > 0 && high / low >= LOG_FROM ? "log" : "linear", low, high, names: [], values: distinct.length <= FEW ? distinct : [] };
-  }
+  const present = values.filter((value) => (key.startsWith("metrics.") ? typeof value === "number" : value !== undefined));
   const names = [...new Set(present.map(plain))].sort((a, b) => a.localeCompare(b, undefined, { numeric: true }));
+  const numbers = [...new Set(names.map(Number))].sort((a, b) => a - b);
+  // Values that a float would round or merge, such as 64-bit seeds, are treated as names.
+  const isExact = numbers.length === names.length && !names.some((name) => /^-?\d{16,}$/.test(name));
+  if (numbers.length && numbers.every(Number.isFinite) && (isExact || key.startsWith("metrics."))) {
+    const [low, high] = [Math.min(...numbers), Math.max(...numbers)];
+    return { key, kind: low > 0 && high / low >= LOG_FROM ? "log" : "linear", low, high, names: [], values: numbers };
+  }
   return { key, kind: "names", low: 0, high: names.length - 1, names, values: [] };
 }
 
@@ -34,20 +35,23 @@ export function axis(key, values) {
  * @returns {number | undefined}
  */
 export function position({ kind, low, high, names }, value) {
-  if (value === undefined || value === null) return undefined;
-  if (kind !== "names" && typeof value !== "number") return undefined;
-  const at = kind === "names" ? names.indexOf(plain(value)) : /** @type {number} */ (value);
+  const at = kind === "names" ? names.indexOf(plain(value)) : Number(value);
+  if (!(at >= low && at <= high)) return undefined;
   if (high === low) return 0.5;
   return kind === "log" ? Math.log(at / low) / Math.log(high / low) : (at - low) / (high - low);
 }
 
 /** Marks of an axis, as position and text. @param {Axis} axis @returns {[number, string][]} */
 export function marks(axis) {
-  const { kind, low, high, names } = axis;
-  if (kind === "names") return names.map((name) => [/** @type {number} */ (position(axis, name)), name]);
-  if (low === high) return [[0.5, number(low)]];
-  if (axis.values.length) return axis.values.map((value) => [/** @type {number} */ (position(axis, value)), number(value)]);
-  return [0, 0.25, 0.5, 0.75, 1].map((at) => [at, number(kind === "log" ? low * (high / low) ** at : low + (high - low) * at)]);
+  /** @type {[number, unknown][]} */
+  const spaced = [];
+  for (const value of axis.kind === "names" ? axis.names : axis.values) {
+    const at = /** @type {number} */ (position(axis, value));
+    const last = spaced.at(-1);
+    if (at === 1 || !last || Math.min(at - last[0], 1 - at) >= MARK_HEIGHT) spaced.push([at, value]);
+  }
+  const format = axis.key.startsWith("metrics.") ? distinguishing(spaced.map(([, value]) => value)) : plain;
+  return spaced.map(([at, value]) => [at, format(value)]);
 }
 
 /**

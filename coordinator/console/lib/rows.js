@@ -44,53 +44,13 @@ export function row(job, tracked) {
   };
 }
 
-/**
- * Both lists as one, newest first. Where one of them has more pages, it ends where the next page would begin, or
- * older rows of the other one would stand in the wrong place.
- *
- * @param {{runs: RunView[], more: boolean}} jobs
- * @param {{runs: TrackedRun[], more: boolean}} tracked
- */
-export function merge(jobs, tracked) {
-  const recorded = new Map(tracked.runs.map((run) => [run.run, run]));
-  const rows = jobs.runs.map((job) => row(job, recorded.get(job.id)));
-  const listed = new Set(jobs.runs.map((job) => job.id));
-  for (const run of tracked.runs) if (!listed.has(run.run)) rows.push(row(undefined, run));
-  const ends = [
-    jobs.more ? jobs.runs.at(-1)?.submitted_us ?? 0 : 0,
-    tracked.more ? tracked.runs.at(-1)?.started_us ?? 0 : 0,
-  ];
-  // A run that started long after it was submitted may be on another page of the second list; jobs lead.
-  const end = jobs.runs.length ? /** @type {number} */ (ends[0]) : Math.max(...ends);
-  return rows.filter((one) => one.createdUs >= end).sort((a, b) => b.createdUs - a.createdUs);
-}
-
-/**
- * What to ask `GET /v1/runs` for a filter, if it can answer it: runs that record nothing are then found, too.
- *
- * @param {string} where
- * @returns {Record<string, string> | undefined}
- */
-export function jobFilter(where) {
-  /** @type {Record<string, string>} */
-  const asked = {};
-  const names = /** @type {Record<string, string>} */ ({ user_id: "user", user: "user" });
-  for (const part of where.trim() ? where.trim().split(/\s+and\s+/i) : []) {
-    const found = /^(tags?|attributes?)\.[`"]?([\w.\-/]+)[`"]?\s*=\s*(['"])([^'"]*)\3$/i.exec(part.trim());
-    if (!found) return undefined;
-    const [, kind = "", name = "", , value = ""] = found;
-    const key = kind.startsWith("tag") ? "tag" : names[name];
-    if (!key || asked[key]) return undefined;
-    asked[key] = key === "tag" ? `${name}=${value}` : value;
-  }
-  return asked;
-}
-
-/** Somebody who types a plain word looks for a name. @param {string} text */
-export function asFilter(text) {
-  const words = text.trim();
-  if (!words || /[=<>]|\s(i?like|in)\s/i.test(words)) return words;
-  return `attributes.run_name ILIKE '%${words.replaceAll("'", "")}%'`;
+/** The search box takes a filter, or else part of a name. @param {string} input */
+export function asSearch(input) {
+  const words = input.trim();
+  // Names such as `lr=0.1` are common, so an operator alone does not make a filter.
+  const field = /^(\w+\.[^\d\s]|(name|run|run_id|run_name|status|state|user|user_id|start_time|end_time|created|duration|gpus|cost)\b)/i;
+  const isFilter = /[<>]|\s!?=|=\s*['"]/.test(words) || (field.test(words) && /=|\s(i?like|in|is)\b/i.test(words));
+  return isFilter ? { where: words } : { text: words };
 }
 
 /**
@@ -98,7 +58,7 @@ export function asFilter(text) {
  *
  * @param {string} column
  */
-export const named = (column) => column.replace(/^(\w+)\.(.*[^\w.].*)$/s, "$1.`$2`");
+export const named = (column) => column.replace(/^(\w+)\.(.*[^\w.].*)$/s, (_, kind, name) => `${kind}.\`${name.replaceAll("`", "``")}\``);
 
 /**
  * Names of the params and metrics that occur, most frequent first.
@@ -115,7 +75,9 @@ export function keysOf(rows, kind) {
 
 /** Params with more than one value: the others tell runs apart from nothing. @param {Row[]} rows */
 export function differing(rows) {
-  return keysOf(rows, "params").filter((key) => new Set(rows.map((one) => plain(one.params[key] ?? ""))).size > 1);
+  // A run that has not started could not log a parameter yet, so its absence is no difference.
+  const known = (/** @type {string} */ key) => rows.filter((one) => !one.isJob || one.startedUs || key in one.params);
+  return keysOf(rows, "params").filter((key) => new Set(known(key).map((one) => plain(one.params[key]))).size > 1);
 }
 
 /**
@@ -139,24 +101,4 @@ export function valueOf(one, column) {
   if (kind) return one[/** @type {"params" | "metrics" | "tags"} */ (kind)][key];
   if (column === "duration") return one.startedUs && (one.endedUs ?? Date.now() * 1000) - one.startedUs;
   return one[/** @type {keyof Row} */ (column)];
-}
-
-/**
- * Orders rows by a column, those without a value last.
- *
- * @param {Row[]} rows
- * @param {string} column
- * @param {boolean} down
- */
-export function ordered(rows, column, down) {
-  const key = (/** @type {Row} */ one) => {
-    const value = valueOf(one, column);
-    return value === undefined || value === null || value === "NaN" ? undefined : value;
-  };
-  return [...rows].sort((a, b) => {
-    const [left, right] = [key(a), key(b)];
-    if (left === undefined || right === undefined) return Number(left === undefined) - Number(right === undefined);
-    const order = typeof left === "number" && typeof right === "number" ? left - right : String(left).localeCompare(String(right), undefined, { numeric: true });
-    return down ? -order : order;
-  });
 }

@@ -1,7 +1,11 @@
 // Curves as arrays of numbers: reading, smoothing and thinning. Pure functions, with tests in tests/unit.
 
 /** @import { Point } from "./types.js" */
-/** @typedef {{xs: number[], ys: (number | null)[]}} Curve */
+/**
+ * @typedef {{xs: number[], ys: (number | null)[], nonFinite?: Map<number, string>, hasRepeats?: boolean}} Curve
+ *   `hasRepeats`: values were replaced by later ones at the same position
+ *   `nonFinite`: `NaN`, `Infinity` or `-Infinity`, by ascending position. They are `null` in `ys`
+ */
 
 /**
  * @param {Point[]} points
@@ -19,10 +23,9 @@ export function curve(points, by) {
     sorted = x(/** @type {Point} */ (points[i])) > x(/** @type {Point} */ (points[i - 1]));
   }
   const value = (/** @type {Point} */ point) => (typeof point.value === "number" ? point.value : null);
-  if (sorted) return { xs: points.map(x), ys: points.map(value) };
-  const byX = new Map(points.map((point) => [x(point), value(point)]));
-  const xs = [...byX.keys()].sort((a, b) => a - b);
-  return { xs, ys: xs.map((at) => byX.get(at) ?? null) };
+  const drawn = sorted ? points : [...new Map(points.map((point) => [x(point), point])).values()].sort((a, b) => x(a) - x(b));
+  const nonFinite = new Map(drawn.filter((point) => value(point) === null).map((point) => [x(point), String(point.value)]));
+  return { xs: drawn.map(x), ys: drawn.map(value), hasRepeats: drawn.length < points.length, ...(nonFinite.size > 0 && { nonFinite }) };
 }
 
 /**
@@ -45,15 +48,16 @@ export function smooth(ys, weight) {
 }
 
 /**
- * Thins a curve out to about `most` points. Each piece keeps its lowest and its highest value, so that a spike is
- * never lost.
+ * Thins a curve out to about `most` points. Each piece keeps its lowest and its highest value and its first gap,
+ * so that neither a spike nor a NaN is lost.
  *
  * @param {Curve} curve
  * @param {number} most
  * @returns {Curve}
  */
-export function thin({ xs, ys }, most) {
-  if (xs.length <= most) return { xs, ys };
+export function thin(curve, most) {
+  const { xs, ys } = curve;
+  if (xs.length <= most) return curve;
   const pieces = Math.max(1, Math.floor(most / 2) - 1);
   const keep = new Set([0, xs.length - 1]);
   for (let piece = 0; piece < pieces; piece++) {
@@ -68,7 +72,9 @@ export function thin({ xs, ys }, most) {
       if (high < 0 || y > /** @type {number} */ (ys[high])) high = i;
     }
     if (low >= 0) keep.add(low).add(high);
+    const gap = ys.slice(from, to).indexOf(null);
+    if (gap >= 0) keep.add(from + gap);
   }
   const order = [...keep].sort((a, b) => a - b);
-  return { xs: order.map((i) => /** @type {number} */ (xs[i])), ys: order.map((i) => ys[i] ?? null) };
+  return { ...curve, xs: order.map((i) => /** @type {number} */ (xs[i])), ys: order.map((i) => ys[i] ?? null) };
 }

@@ -64,16 +64,29 @@ function Devices({ nodes, runs }) {
     })}`;
 }
 
+/** Every running run: alerts and the colours of devices need all of them. @param {AbortSignal} signal */
+async function allRunning(signal) {
+  /** @type {RunView[]} */
+  const runs = [];
+  /** @type {string | undefined} */
+  let before;
+  do {
+    const page = await get("runs", { state: "running", limit: 1000, before }, signal);
+    runs.push(...page.runs);
+    before = page.next;
+  } while (before);
+  return runs;
+}
+
 export default function Cluster() {
   const { value, error } = useLive(async (signal) => {
-    const [nodes, running, queued, alerts] = await Promise.all([
-      get("nodes", {}, signal), get("runs", { state: "running", limit: 1000 }, signal), get("runs", { state: "queued", limit: 50 }, signal),
-      get("alerts", {}, signal),
+    const [nodes, running, queue, alerts] = await Promise.all([
+      get("nodes", {}, signal), allRunning(signal), get("queue", {}, signal), get("alerts", {}, signal),
     ]);
-    return { nodes: /** @type {NodeView[]} */ (nodes.nodes), running: /** @type {RunView[]} */ (running.runs), queued, alerts: /** @type {Alert[]} */ (alerts.alerts) };
+    return { nodes: /** @type {NodeView[]} */ (nodes.nodes), running, queue, alerts: /** @type {Alert[]} */ (alerts.alerts) };
   }, []);
   if (!value) return html`<${Page} title="Cluster"><${Loading} error=${error} /><//>`;
-  const { nodes, running, queued, alerts } = value;
+  const { nodes, running, queue, alerts } = value;
   const devices = nodes.flatMap((node) => node.devices.map((device) => condition(node, device)));
   const count = (/** @type {string} */ state) => devices.filter((each) => each === state).length;
   const simulated = nodes.filter((node) => node.simulated).flatMap((node) => node.devices).length;
@@ -85,7 +98,7 @@ export default function Cluster() {
     <${Problem} error=${error} />
     <dl class="facts results">
       ${fact("GPUs in use", count("busy") + count("idle"))}${fact("Free", count("free"))}${fact("Allocated but idle", count("idle"), "warn")}
-      ${fact("Unhealthy", count("ill"), "bad")}${fact("Running", running.length)}${fact("Queued", queued.runs.length)}
+      ${fact("Unhealthy", count("ill"), "bad")}${fact("Running", running.length)}${fact("Queued", queue.queued)}${queue.held > 0 && fact("Held", queue.held)}
     </dl>
     ${wrong.length + idle.length + alerts.length > 0 && html`<section><h2>Alerts</h2><ul class="troubles">
       ${wrong.slice(0, MOST_TROUBLES).map((one) => html`<li><span class=${one.grave ? "bad" : "warn"}><${Icon} name="alert" /></span><a href="#/cluster/${one.node}">${one.node}</a><span class="grow">${one.what}</span>${one.sinceUs && html`<${Time} us=${one.sinceUs} />`}</li>`)}
@@ -96,6 +109,6 @@ export default function Cluster() {
     <section><div class="section-head"><h2>Devices</h2>${simulated > 0 && html`<span class="muted">${plural(simulated, "simulated GPU")}</span>`}</div>${nodes.length
       ? html`<${Devices} nodes=${nodes} runs=${running} />`
       : html`<${Empty} small title="No nodes yet" command="platform cluster token --role agent --node gpu-1">Each machine with an agent appears here.<//>`}</section>
-    <section><h2>Queue</h2><${Queue} runs=${queued.runs} more=${Boolean(queued.next)} /></section>
+    <section><h2>Queue</h2><${Queue} runs=${queue.runs} total=${queue.queued + queue.held} /></section>
   <//>`;
 }

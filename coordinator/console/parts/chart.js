@@ -21,7 +21,7 @@ const MOST_FAINT = 4;
 const seeThrough = (colour) => colour.replace(/^rgb\((.*)\)$/, "rgba($1, 0.3)");
 
 /** Text of a position on the x axis. @param {View["by"]} by @param {number} x */
-const position = (by, x) => (by === "step" ? `step ${number(x)}` : by === "time" ? clock(x * 1e6) : duration(x * 1e6));
+const position = (by, x) => (by === "step" ? `step ${x}` : by === "time" ? clock(x * 1e6) : duration(x * 1e6));
 
 /** A logarithm has no place for zero and below. @param {(number | null)[]} ys */
 const positive = (ys) => ys.map((y) => (y !== null && y > 0 ? y : null));
@@ -42,18 +42,50 @@ function table(lines, { log, smoothing }) {
   return drawn.length ? uPlot.join(drawn) : [[]];
 }
 
+/** Indexes of values with a gap on both sides, which no line would show. @param {any} chart @param {number} series */
+function isolated(chart, series) {
+  /** @type {(number | null | undefined)[]} */
+  const ys = chart.data[series];
+  // `undefined` is a position that only other curves have.
+  const own = [...ys.keys()].filter((at) => ys[at] !== undefined);
+  const has = (/** @type {number} */ index) => typeof ys[own[index] ?? -1] === "number";
+  return own.filter((_, index) => has(index) && !has(index - 1) && !has(index + 1));
+}
+
+/** Shades the positions of NaN and infinite values: a gap may be narrower than a pixel. @param {any} chart @param {Line[]} lines */
+function markNonFinite(chart, lines) {
+  const { ctx, bbox, scales } = chart;
+  ctx.save();
+  ctx.fillStyle = resolved("warn");
+  ctx.globalAlpha = 0.15;
+  ctx.beginPath();
+  for (const x of lines.flatMap(({ curve }) => [...curve.nonFinite?.keys() ?? []])) {
+    if (x >= scales.x.min && x <= scales.x.max) ctx.rect(Math.round(chart.valToPos(x, "x", true) - 2 * devicePixelRatio), bbox.top, 4 * devicePixelRatio, bbox.height);
+  }
+  ctx.fill();
+  ctx.restore();
+}
+
+/** @param {Line[]} lines @param {View["by"]} by */
+function nonFiniteNote(lines, by) {
+  return lines.flatMap(({ label, curve }) => {
+    const [first] = curve.nonFinite ?? [];
+    return first ? [`${lines.length > 1 ? `${label}: ` : ""}${first[1]} first at ${position(by, first[0])}`] : [];
+  }).join("; ");
+}
+
 /**
  * @param {{lines: Line[], view: View, height: number, width: number, readout: (text: string, index?: number) => void,
- *   chosen: () => string}} wanted
- *   `chosen`: label of the curve at which the reader points elsewhere
+ *   chosen: () => string, current: () => Line[]}} wanted
+ *   `chosen`: label of the curve at which the reader points elsewhere. `current`: the lines with their newest values
  */
-function options({ lines, view, height, width, readout, chosen }) {
+function options({ lines, view, height, width, readout, chosen, current }) {
   const [muted, line] = [resolved("muted"), resolved("line")];
   const each = view.smoothing ? 2 : 1;
   const axis = { stroke: muted, font: "11px system-ui, sans-serif", grid: { stroke: line, width: 1 }, ticks: { show: false } };
   const series = lines.flatMap(({ colour, index, label }) => {
     const stroke = resolved(colour);
-    const one = { label, stroke, width: 1.5, dash: dash(index), spanGaps: true, points: { show: false } };
+    const one = { label, stroke, width: 1.5, dash: dash(index), points: { show: false, filter: isolated, size: 4, fill: stroke } };
     // Behind many curves, the values as they were logged would be a fog.
     const faint = { ...one, width: 1, stroke: seeThrough(stroke), show: lines.length <= MOST_FAINT };
     return view.smoothing ? [faint, one] : [one];
@@ -65,7 +97,7 @@ function options({ lines, view, height, width, readout, chosen }) {
     const x = position(view.by, chart.data[0][idx]);
     if (lines.length === 1) {
       const y = chart.data[1][idx];
-      return readout(`${y === null || y === undefined ? "–" : number(y)} · ${x}`, 0);
+      return readout(`${y === null || y === undefined ? current()[0]?.curve.nonFinite?.get(chart.data[0][idx]) ?? "–" : number(y)} · ${x}`, 0);
     }
     // The curve nearest to the pointer.
     let best = -1;
@@ -98,15 +130,15 @@ function options({ lines, view, height, width, readout, chosen }) {
       // Curves have values at different steps: each shows its nearest one.
       dataIdx: (/** @type {any} */ chart, /** @type {number} */ serie, /** @type {number} */ at) => nearest(chart.data[serie], at),
     },
-    hooks: { setCursor: [read] },
+    hooks: { setCursor: [read], draw: [(/** @type {any} */ chart) => markNonFinite(chart, current())] },
   };
 }
 
 /** @param {(number | null | undefined)[]} values @param {number} at */
 function nearest(values, at) {
   for (let away = 0; away < 400; away++) {
-    if (values[at - away] !== null && values[at - away] !== undefined) return at - away;
-    if (values[at + away] !== null && values[at + away] !== undefined) return at + away;
+    if (values[at - away] !== undefined) return at - away;
+    if (values[at + away] !== undefined) return at + away;
   }
   return at;
 }
@@ -114,13 +146,14 @@ function nearest(values, at) {
 /** For people who do not see the chart. @param {string} title @param {Line[]} lines */
 function spoken(title, lines) {
   if (lines.length !== 1) return `${title}: ${lines.length} curves`;
-  const { xs = [], ys = [] } = lines[0]?.curve ?? {};
+  const { xs = [], ys = [], nonFinite } = lines[0]?.curve ?? {};
   let [low, high] = [Infinity, -Infinity];
   for (const y of ys) {
     if (y !== null && y < low) low = y;
     if (y !== null && y > high) high = y;
   }
-  return `${title}: now ${number(ys.at(-1))} at ${number(xs.at(-1))}, lowest ${number(low)}, highest ${number(high)}`;
+  if (low > high) return `${title}: no finite values`;
+  return `${title}: now ${number(ys.at(-1) ?? nonFinite?.get(xs.at(-1) ?? 0))} at ${number(xs.at(-1))}, lowest ${number(low)}, highest ${number(high)}`;
 }
 
 /**
@@ -133,8 +166,8 @@ export function Chart({ title, lines, view, height = 180, still = "", aimed = ""
   const root = useRef(/** @type {HTMLElement | null} */ (null));
   const words = useRef(/** @type {HTMLElement | null} */ (null));
   const chart = useRef(/** @type {uPlot | null} */ (null));
-  const now = useRef({ still, aimed, point });
-  now.current = { still, aimed, point };
+  const now = useRef({ still, aimed, point, lines });
+  now.current = { still, aimed, point, lines };
   const over = useRef(false);
   const pointed = useRef(false);
   const drawn = useRef(/** @type {unknown} */ (null));
@@ -153,7 +186,7 @@ export function Chart({ title, lines, view, height = 180, still = "", aimed = ""
     const element = /** @type {HTMLElement} */ (root.current);
     drawn.current = lines;
     const width = element.clientWidth || 300;
-    const made = new uPlot(options({ lines, view, height, width, readout, chosen: () => (isUnderPointer() ? "" : now.current.aimed) }), table(lines, view), element);
+    const made = new uPlot(options({ lines, view, height, width, readout, current: () => now.current.lines, chosen: () => (isUnderPointer() ? "" : now.current.aimed) }), table(lines, view), element);
     chart.current = made;
     const observer = new ResizeObserver(() => element.clientWidth && made.setSize({ width: element.clientWidth, height }));
     observer.observe(element);
@@ -186,8 +219,12 @@ export function Chart({ title, lines, view, height = 180, still = "", aimed = ""
   useEffect(() => {
     if (!over.current) readout("");
   }, [still]);
+  // MLflow's clients log every value at step 0 by default.
+  const isOneStep = view.by === "step" && lines.some(({ curve }) => curve.xs.length === 1 && curve.hasRepeats);
+  const note = isOneStep ? "Values share one step. Choose Time to see all." : nonFiniteNote(lines, view.by);
   return html`<figure class="chart">
     <figcaption><span class="cut" title=${title}>${title}</span><span class="readout" ref=${words} aria-hidden="true"></span></figcaption>
     <div ref=${root} role="img" aria-label=${spoken(title, lines)} style=${{ minHeight: `${height}px` }}></div>
+    ${note && html`<p class="warn cut" title=${note}>${note}</p>`}
   </figure>`;
 }

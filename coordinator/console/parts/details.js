@@ -12,7 +12,7 @@ const typed = (command) => command.map((part) => (/^[\w@%+=:,./-]+$/.test(part) 
 
 /** @param {{title: string, values: Record<string, unknown>}} props */
 function Pairs({ title, values }) {
-  const entries = Object.entries(values).filter(([, value]) => value !== undefined && value !== "");
+  const entries = Object.entries(values).filter(([, value]) => value !== undefined);
   if (!entries.length) return null;
   return html`<section><h2>${title}</h2><dl class="pairs">
     ${entries.sort(([a], [b]) => a.localeCompare(b)).map(([key, value]) => html`<dt>${key}</dt><dd class="mono">${plain(value)}</dd>`)}</dl></section>`;
@@ -29,7 +29,7 @@ export function Details({ run, tracked }) {
       <${Pairs} title="Tags" values=${{ ...tracked?.tags, ...spec?.tags }} />
       ${spec && html`<${Pairs} title="Requested" values=${{
         pool: spec.pool, image: spec.image, model: spec.model, priority: spec.priority, nodes: spec.nodes,
-        "time limit": spec.time_limit_ms && duration(spec.time_limit_ms * 1000), after: spec.after?.join(", "),
+        "time limit": spec.time_limit_ms && duration(spec.time_limit_ms * 1000), after: spec.after?.join(", ") || undefined,
       }} />`}
       ${Boolean(tracked?.models.length) && html`<section><h2>Models</h2><ul>${tracked?.models.map((model) => html`<li><a href="#/models/${model.name}">${model.name} v${model.version}</a></li>`)}</ul></section>`}
     </div>

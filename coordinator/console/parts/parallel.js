@@ -9,12 +9,15 @@ import { valueOf } from "../lib/rows.js";
 
 const HEIGHT = 250;
 const [TOP, BOTTOM, SIDE] = [30, 12, 64];
+/** Enough for every digit of a 64-bit number. */
+const MAX_LABEL = 24;
+const CHARACTER_WIDTH = 7;
 
-/** @param {{rows: Row[], columns: string[], best: string, lower: boolean, point: string, aim: (id: string) => void}} props */
-export function Parallel({ rows, columns, best, lower, point, aim }) {
+/** @param {{rows: Row[], columns: string[], metric: string, direction?: "lower" | "higher", point: string, aim: (id: string) => void}} props */
+export function Parallel({ rows, columns, metric, direction, point, aim }) {
   const [brushes, setBrushes] = useState(/** @type {Record<number, [number, number]>} */ ({}));
   const drag = useRef(/** @type {{index: number, from: number} | null} */ (null));
-  const all = [...columns, best];
+  const all = [...columns, metric];
   const axes = all.map((column) => axis(column, rows.map((one) => valueOf(one, column))));
   const root = useRef(/** @type {HTMLElement | null} */ (null));
   const [room, setRoom] = useState(900);
@@ -24,8 +27,10 @@ export function Parallel({ rows, columns, best, lower, point, aim }) {
     return () => observer.disconnect();
   }, []);
   // On a phone it is wider than the page, and can be moved.
-  const width = Math.max(room, all.length * 120);
-  const x = (/** @type {number} */ index) => SIDE + (index * (width - 2 * SIDE)) / Math.max(1, all.length - 1);
+  const labelWidths = axes.map((each) => 14 + CHARACTER_WIDTH * Math.min(MAX_LABEL, Math.max(0, ...marks(each).map(([, text]) => text.length))));
+  const [left, right] = [Math.max(SIDE, labelWidths[0] ?? 0), Math.max(SIDE, labelWidths.at(-1) ?? 0)];
+  const width = Math.max(room, left + right + (all.length - 1) * Math.max(120, ...labelWidths));
+  const x = (/** @type {number} */ index) => left + (index * (width - left - right)) / Math.max(1, all.length - 1);
   const y = (/** @type {number} */ at) => HEIGHT - BOTTOM - at * (HEIGHT - TOP - BOTTOM);
   const where = (/** @type {PointerEvent} */ event) => {
     const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
@@ -33,8 +38,9 @@ export function Parallel({ rows, columns, best, lower, point, aim }) {
   };
   const lines = rows.map((one) => {
     const positions = axes.map((each, index) => position(each, valueOf(one, /** @type {string} */ (all[index]))));
-    const good = positions.at(-1) ?? 0;
-    return { one, positions, good: lower ? 1 - good : good, passes: passes(positions, brushes) };
+    const at = positions.at(-1);
+    const good = at === undefined ? 0 : !direction ? 0.5 : direction === "lower" ? 1 - at : at;
+    return { one, positions, good, passes: passes(positions, brushes) };
   });
   // The best ones are drawn last, above the others.
   lines.sort((a, b) => a.good - b.good);
@@ -50,7 +56,7 @@ export function Parallel({ rows, columns, best, lower, point, aim }) {
       return html`<g key=${each.key}>
         <text class="name" x=${x(index)} y="14" text-anchor="middle">${each.key.replace(/^\w+\./, "")}</text>
         <line x1=${x(index)} x2=${x(index)} y1=${y(0)} y2=${y(1)} />
-        ${marks(each).map(([at, text]) => html`<text x=${x(index) + (index === axes.length - 1 ? 7 : -7)} y=${y(at) + 4} text-anchor=${index === axes.length - 1 ? "start" : "end"}>${text.slice(0, 14)}</text>`)}
+        ${marks(each).map(([at, text]) => html`<text x=${x(index) + (index === axes.length - 1 ? 7 : -7)} y=${y(at) + 4} text-anchor=${index === axes.length - 1 ? "start" : "end"}>${text.length > MAX_LABEL ? `${text.slice(0, MAX_LABEL - 1)}…` : text}</text>`)}
         ${brush && html`<rect class="brush" x=${x(index) - 6} width="12" y=${y(brush[1])} height=${Math.max(1, y(brush[0]) - y(brush[1]))} />`}
         <rect class="grip" x=${x(index) - 14} width="28" y=${y(1)} height=${y(0) - y(1)}
           onPointerDown=${(/** @type {any} */ event) => {

@@ -1,9 +1,11 @@
 // The table of runs. Rows that have not changed are not drawn again, so a thousand of them can be live.
 
 import { Component, html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
-import { duration, gpus, money, plain, shortId } from "../lib/format.js";
+import { directionOf } from "../lib/direction.js";
+import { duration, gpus, money, number, plain, shortId } from "../lib/format.js";
 import { link, refine } from "../lib/route.js";
 import { valueOf } from "../lib/rows.js";
+import { read } from "../lib/settings.js";
 import { Time } from "./basics.js";
 import { Status } from "./icons.js";
 
@@ -38,7 +40,8 @@ class Line extends Component {
         ${one.array && html`<a class="tag" href=${link("compare", { array: one.array })} title="Compare the whole sweep or array">${one.array}</a>`}
         ${one.progress !== undefined && LIVE.has(one.state) && html`<span class="tag">${Math.floor(one.progress * 100)} %</span>`}
       </div></td>
-      ${columns.map((column) => html`<td key=${column} class="right value" data-label=${column.replace(/^\w+\./, "")}>${plain(valueOf(one, column) ?? "")}</td>`)}
+      ${columns.map((column) => html`<td key=${column} class="right value" data-label=${column.replace(/^\w+\./, "")}
+        title=${plain(valueOf(one, column))}>${(column.startsWith("metrics.") ? number : plain)(valueOf(one, column))}</td>`)}
       <td class="user" data-label="user"><span class="cut">${one.user}</span></td>
       <td class="right" data-label="GPUs">${one.gpus === undefined ? "" : gpus(one.gpus * 1000)}</td>
       <td class="right nowrap" data-label="took">${durationOf(one)}</td>
@@ -52,7 +55,7 @@ class Line extends Component {
 function Head({ name, id, column, down, right }) {
   const is = column === id;
   // Larger first for what is better when larger; a second click turns the order round, a third ends it.
-  const first = /loss|error|rmse|mae\b/i.test(id) ? "" : " desc";
+  const first = id.startsWith("metrics.") && directionOf(id.slice("metrics.".length), read("directions")) === "lower" ? "" : " desc";
   const now = is ? (down ? " desc" : "") : undefined;
   const next = now === undefined ? `${id}${first}` : now === first ? `${id}${first ? "" : " desc"}` : undefined;
   return html`<th scope="col" class=${right ? "right" : ""} aria-sort=${is ? (down ? "descending" : "ascending") : undefined}>

@@ -16,7 +16,10 @@ test("axes are linear, logarithmic or made of names", () => {
   assert.deepEqual(marks(names), [[0, "adam"], [1, "sgd"]]);
   assert.equal(position(names, undefined), undefined);
   assert.equal(position(axis("seed", [7, 7]), 7), 0.5);
-  assert.equal(position(axis("acc", [0.5, "NaN", 1]), "NaN"), undefined);
+  assert.equal(position(axis("metrics.acc", [0.5, "NaN", 1]), "NaN"), undefined);
+  for (const seeds of [["20261224", "20261225"], ["9007199254740992", "9007199254740993"]]) {
+    assert.deepEqual(marks(axis("params.seed", seeds)), [[0, seeds[0]], [1, seeds[1]]]);
+  }
 });
 
 test("a line passes if it crosses every marked part", () => {

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { asFilter, differing, jobFilter, merge, named, ordered, row, usualColumns } from "../../../coordinator/console/lib/rows.js";
+import { parse } from "../../../coordinator/console/lib/api.js";
+import { directionOf } from "../../../coordinator/console/lib/direction.js";
+import { asSearch, differing, named, row, usualColumns } from "../../../coordinator/console/lib/rows.js";
 
 const job = (id, submitted_us, more = {}) => ({
   id, submitted_us, user: "ana", tenant: "nlp", state: "running", cost_micro: 0, currency: "USD", spec: { name: "train", gpus: 2, nodes: 3 }, attempts: [], ...more,
@@ -9,27 +11,13 @@ const tracked = (run, started_us, more = {}) => ({ run, started_us, name: "bert"
 
 test("a run and what its script recorded are one row, and the platform knows its state best", () => {
   const recorded = tracked("run-2", 25, { metrics: { loss: { value: 0.5, step: 1, count: 2 } }, status: "running" });
-  const rows = merge({ runs: [job("run-2", 20, { state: "failed" }), job("run-1", 10)], more: false }, { runs: [recorded, tracked("local-a", 15)], more: false });
-  assert.deepEqual(rows.map((one) => [one.id, one.state]), [["run-2", "failed"], ["local-a", "finished"], ["run-1", "running"]]);
-  assert.equal(rows[0].metrics.loss, 0.5);
-  assert.equal(rows[0].gpus, 6);
-});
-
-test("rows of the next page do not appear on this one", () => {
-  const rows = merge({ runs: [job("run-9", 90)], more: true }, { runs: [tracked("local-b", 95), tracked("local-a", 15)], more: false });
-  assert.deepEqual(rows.map((one) => one.id), ["local-b", "run-9"]);
-});
-
-test("only filters that runs of the platform can answer are sent for them", () => {
-  assert.deepEqual(jobFilter(""), {});
-  assert.deepEqual(jobFilter("tags.team = 'nlp' and attributes.user_id = \"ana\""), { tag: "team=nlp", user: "ana" });
-  assert.equal(jobFilter("metrics.loss < 1"), undefined);
-  assert.equal(jobFilter("tags.team = 'nlp' and tags.project = 'x'"), undefined);
+  const one = row(job("run-2", 20, { state: "failed" }), recorded);
+  assert.deepEqual([one.state, one.metrics.loss, one.gpus], ["failed", 0.5, 6]);
 });
 
 test("plain words look for a name", () => {
-  assert.equal(asFilter(" bert "), "attributes.run_name ILIKE '%bert%'");
-  assert.equal(asFilter("metrics.loss < 1"), "metrics.loss < 1");
+  for (const text of ["bert", "lr=0.1", "ana's 50%", "cats in boxes"]) assert.deepEqual(asSearch(` ${text} `), { text });
+  for (const where of ["metrics.loss < 1", "params.seed=7", "tags.x is null", "name like 'a%'"]) assert.deepEqual(asSearch(where), { where });
   assert.equal(named("metrics.val_loss"), "metrics.val_loss");
   assert.equal(named("metrics.val/loss"), "metrics.`val/loss`");
 });
@@ -41,8 +29,21 @@ test("columns are chosen by what tells runs apart", () => {
   assert.deepEqual(usualColumns(rows), ["params.lr", "metrics.accuracy", "metrics.train/loss"]);
 });
 
-test("rows without a value come last, whichever way they are sorted", () => {
-  const rows = [3, undefined, 1].map((value, index) => row(undefined, tracked(`local-${index}`, index, { params: { x: value } })));
-  assert.deepEqual(ordered(rows, "params.x", false).map((one) => one.params.x), [1, 3, undefined]);
-  assert.deepEqual(ordered(rows, "params.x", true).map((one) => one.params.x), [3, 1, undefined]);
+test("parameters are read digit for digit, and other numbers stay numbers", () => {
+  const text = String.raw`{"run":"a","params":{"seed":9007199254740993,"share":1.0,"note":"\"7\\","on":true},"metrics":{"params":{"value":2.0}}}`;
+  assert.deepEqual(parse(text), { run: "a", params: { seed: "9007199254740993", share: "1.0", note: '"7\\', on: true }, metrics: { params: { value: 2 } } });
+  assert.deepEqual(parse('{"array":"array-1","parameters":{"seed":18446744073709551615}}').parameters, { seed: "18446744073709551615" });
+});
+
+test("close, empty and missing parameters differ", () => {
+  for (const pair of [[20261224, 20261225], [null, undefined], ["", undefined], ["", null]]) {
+    assert.deepEqual(differing(pair.map((x) => row(undefined, tracked("local-a", 1, { params: { x } })))), ["x"]);
+  }
+});
+
+test("a direction is known for standard names and from the user, and never guessed", () => {
+  for (const name of ["eval/wer", "val_ppl", "Loss/train", "mean_squared_error"]) assert.equal(directionOf(name, null), "lower", name);
+  for (const name of ["val_accuracy", "f1_macro"]) assert.equal(directionOf(name, null), "higher", name);
+  for (const name of ["neg_log_loss", "-loss", "1-accuracy", "loss_scale", "accuracy_drop", "score", "constructor"]) assert.equal(directionOf(name, {}), undefined, name);
+  assert.equal(directionOf("loss", { loss: "higher" }), "higher");
 });

@@ -6,7 +6,7 @@ const point = (step, value, time_us = step * 1e6) => ({ step, value, time_us });
 
 test("a curve has ascending positions, and the newest value of a step that was logged twice", () => {
   const points = [point(0, 1), point(1, 2), point(2, 3), point(1, 20), point(2, 30)];
-  assert.deepEqual(curve(points, "step"), { xs: [0, 1, 2], ys: [1, 20, 30] });
+  assert.deepEqual(curve(points, "step"), { xs: [0, 1, 2], ys: [1, 20, 30], hasRepeats: true });
 });
 
 test("values that are no numbers are gaps", () => {
@@ -30,8 +30,9 @@ test("thinning keeps ends and spikes, and about as many points as asked for", ()
   ys[31_337] = 99;
   ys[71_000] = null;
   const thinned = thin({ xs, ys }, 1000);
-  assert.ok(thinned.xs.length <= 1000 && thinned.xs.length > 900, String(thinned.xs.length));
+  assert.ok(thinned.xs.length <= 1001 && thinned.xs.length > 900, String(thinned.xs.length));
   assert.equal(thinned.ys[thinned.xs.indexOf(31_337)], 99);
+  assert.equal(thinned.ys[thinned.xs.indexOf(71_000)], null);
   assert.equal(thinned.xs[0], 0);
   assert.equal(thinned.xs.at(-1), 99_999);
   assert.deepEqual(thinned.xs, [...thinned.xs].sort((a, b) => a - b));

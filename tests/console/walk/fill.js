@@ -47,6 +47,17 @@ async function upload(call, content) {
   return { sha256, size_bytes: content.length };
 }
 
+/** JSON in which a BigInt is a number with all its digits. @param {unknown} value */
+const json = (value) => JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}n` : each)).replace(/"(\d+)n"/g, "$1");
+
+/** Appends records to a run's journal. @param {ReturnType<typeof client>} call @param {string} id @param {object[]} records */
+export async function record(call, id, records) {
+  const lines = records.map((one, at) => `${json({ s: at + 1, ...one })}\n`).join("");
+  const answer = await call("POST", `tracking/${id}/journal?writer=w-${randomBytes(8).toString("hex")}`, lines, "application/x-ndjson");
+  const failed = answer.results.find((result) => result.error);
+  if (failed) throw new Error(`record ${failed.sequence} of ${id}: ${failed.error}`);
+}
+
 /**
  * Records a small sweep, whose last run registers a model.
  *
@@ -77,10 +88,7 @@ export async function sweep(call, model) {
       ...(index === settings.length - 1 ? [{ k: "model", name: model, framework: "pickle", manifest: { manifest_version: 1, framework: "pickle", name: model }, files: [{ path: "manifest.json", ...table }] }] : []),
       { k: "close", status: "finished", error: null, ended_us: start + 3e8 },
     ];
-    const lines = records.map((record, at) => `${JSON.stringify({ s: at + 1, ...record })}\n`).join("");
-    const answer = await call("POST", `tracking/${id}/journal?writer=w-${randomBytes(8).toString("hex")}`, lines, "application/x-ndjson");
-    const failed = answer.results.find((result) => result.error);
-    if (failed) throw new Error(`record ${failed.sequence} of ${id}: ${failed.error}`);
+    await record(call, id, records);
     ids.push(id);
   }
   return ids;

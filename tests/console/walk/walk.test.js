@@ -2,33 +2,19 @@
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { accessSync, mkdirSync, readFileSync } from "node:fs";
+import { mkdirSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { delimiter, join } from "node:path";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { chromium } from "playwright-core";
-import { client, sweep } from "./fill.js";
+import { launch } from "./browser.js";
+import { client, record, sweep } from "./fill.js";
 
 const url = (process.env.CONSOLE_URL ?? "").replace(/\/$/, "");
 const token = process.env.CONSOLE_TOKEN ?? "";
 const pictures = fileURLToPath(new URL("../screenshots", import.meta.url));
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 const SIZES = { wide: { width: 1360, height: 860 }, phone: { width: 390, height: 800 } };
-
-function browserPath() {
-  const names = (process.env.PATH ?? "").split(delimiter).flatMap((folder) => [join(folder, "chromium"), join(folder, "chromium-browser")]);
-  const found = [process.env.CHROMIUM, ...names].find((path) => {
-    try {
-      accessSync(path);
-      return true;
-    } catch {
-      return false;
-    }
-  });
-  assert.ok(found, "no chromium on the PATH: apt install chromium, or set CHROMIUM");
-  return found;
-}
 
 const model = `walk-${randomBytes(4).toString("hex")}`;
 /** What must never happen, on any page. */
@@ -59,10 +45,7 @@ before(async () => {
   await other.call("POST", "deployments", { model, production: true, bypass_pipeline: true, reason: "the walk", tags: { team: tenant } });
   job = (await call("POST", "runs", { spec: { name: "walk-sleeper", command: ["sleep", "900"], gpus: 0, tags: { team: tenant } } })).run.id;
 
-  browser = await chromium.launch({
-    executablePath: browserPath(),
-    args: ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic", "--no-first-run"],
-  });
+  browser = await launch();
   const context = await browser.newContext({ viewport: SIZES.wide, colorScheme: "light" });
   page = await context.newPage();
   page.setDefaultTimeout(60_000);
@@ -127,6 +110,22 @@ test("the curve of a run is drawn", async () => {
     return colours.size > 3;
   });
   assert.ok(drawn);
+});
+
+test("NaN leaves a gap in a curve, with a note", async () => {
+  const id = `local-${randomBytes(13).toString("hex")}`;
+  const start = Date.now() * 1000;
+  const points = Array.from({ length: 100 }, (_, step) => [0, step, start + step, step >= 20 && step < 80 ? "NaN" : 1]);
+  await record(call, id, [{ k: "open", name: "diverged", tags: {}, started_us: start, context: {} }, { k: "points", keys: ["loss"], points }]);
+  await open(`#/runs/${id}`, ".chart:has-text('NaN first at step 20') canvas");
+  const drawn = await page.waitForFunction(() => {
+    const canvas = document.querySelector(".chart canvas");
+    // The grid is grey, and the shading is translucent.
+    const hasCurve = (part) => canvas.getContext("2d").getImageData(canvas.width * part, 30, 1, canvas.height - 60).data
+      .some((red, at, data) => at % 4 === 0 && data[at + 3] > 100 && Math.abs(red - data[at + 2]) > 60);
+    return hasCurve(0.9) && { inGap: hasCurve(0.5) };
+  });
+  assert.deepEqual(await drawn.jsonValue(), { inGap: false });
 });
 
 test("a sweep is ticked and compared", async () => {
