@@ -7,6 +7,9 @@ use crate::writer::Write;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
+/// The size of a change is not known in advance. Most are far smaller than this.
+const ESTIMATED_BYTES: usize = 1 << 20;
+
 /// What a change answers, and that it was refused. One that is refused has written nothing: others share its transaction.
 pub(crate) type Outcome<T> = Result<Result<T, TrackingError>, sqlx::Error>;
 
@@ -81,6 +84,7 @@ impl Tracking {
             + Send
             + 'static,
     {
+        let _reservation = self.admit(ESTIMATED_BYTES)?;
         let (reply, answer) = oneshot::channel();
         self.write(Write::Change(Box::new(Job {
             lock: lock.into(),

@@ -5,6 +5,7 @@ use crate::database::{Database, Readers, Transaction};
 use crate::error::TrackingError;
 use crate::journal::{self, Body, Record};
 use crate::names::is_tracked_run;
+use crate::reserve::{DiskReserve, Reservation};
 use crate::views::{Appended, Author, Past, Registration};
 use crate::writer::{Append, Write, Writer};
 use bytes::Bytes;
@@ -41,6 +42,7 @@ pub struct Tracking {
     pending: Arc<Semaphore>,
     changed: broadcast::Sender<String>,
     is_a_part: bool,
+    reserve: Option<Arc<DiskReserve>>,
     pub(crate) numbering: Option<Numbering>,
 }
 
@@ -77,6 +79,7 @@ impl Tracking {
                 pending: Arc::new(Semaphore::new(PENDING_BYTES >> 10)),
                 changed,
                 is_a_part: false,
+                reserve: None,
                 numbering: None,
             })
         })
@@ -87,6 +90,21 @@ impl Tracking {
     pub fn keeping_a_part(mut self) -> Self {
         self.is_a_part = true;
         self
+    }
+
+    /// Rejects users' writes that would use the reserve. Ledger and audit rows are still stored.
+    pub fn with_reserve(mut self, reserve: DiskReserve) -> Self {
+        self.reserve = Some(Arc::new(reserve.with_half_headroom()));
+        self
+    }
+
+    /// Reserves disk space for a write. SQLite writes it twice: to its log, then to the database.
+    pub(crate) fn admit(&self, bytes: usize) -> Result<Option<Reservation>, TrackingError> {
+        let admitted = self
+            .reserve
+            .as_ref()
+            .map(|reserve| reserve.admit(2 * bytes as u64));
+        admitted.transpose().map_err(|_| TrackingError::DiskFull)
     }
 
     /// The same store, whose models are numbered by somebody else.
@@ -184,6 +202,7 @@ impl Tracking {
             .acquire_many(permits)
             .await
             .map_err(|_| closed())?;
+        let _reservation = self.admit(lines.len())?;
         let mut records = if lines.len() > INLINE_PARSE_BYTES {
             tokio::task::spawn_blocking(move || journal::parse(&lines))
                 .await
@@ -191,6 +210,11 @@ impl Tracking {
         } else {
             journal::parse(&lines)?
         };
+        if !writer.starts_with("agent-") {
+            for record in &mut records {
+                record.protect_log(run);
+            }
+        }
         let named: BTreeSet<String> = records
             .iter()
             .flat_map(Record::files)

@@ -6,9 +6,13 @@
 //! other bytes, so there is nothing to lock. What this deliberately lacks: deletion (no one knows yet
 //! who still refers to a blob).
 
+mod inventory;
 mod staging;
 
+pub use inventory::{BlobId, Inventory, blob_id};
+
 use crate::names::is_sha256;
+use crate::reserve::{DiskReserve, DiskSpace};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -48,8 +52,10 @@ pub enum BlobError {
         /// What is allowed.
         limit_bytes: u64,
     },
-    /// The disk is full. Nothing was stored.
-    #[error("the disk of the artifact store is full; free some space and send it again")]
+    /// The disk is full, or only the reserve for the log is left. Nothing was stored.
+    #[error(
+        "the disk of the artifact store is full; free some space and send it again (`platform cluster status` shows the free and the reserved space)"
+    )]
     DiskFull,
     /// The disk has damaged it since it was stored. It is set aside, and can be stored again.
     #[error(
@@ -124,7 +130,8 @@ pub struct BlobStore {
     /// Shared by those who put a blob in its place; held alone by who sets a damaged one aside, so that it is
     /// not the whole one that has just been stored anew.
     places: Arc<RwLock<()>>,
-    incoming: Arc<Path>,
+    folder: Arc<Path>,
+    reserve: Option<Arc<DiskReserve>>,
 }
 
 impl BlobStore {
@@ -142,11 +149,47 @@ impl BlobStore {
             Ok(Self {
                 store: Arc::new(store),
                 places: Arc::default(),
-                incoming: folder.join(INCOMING).into(),
+                folder: folder.into(),
+                reserve: None,
             })
         })
         .await
         .map_err(|error| BlobError::Unavailable(error.to_string()))?
+    }
+
+    /// Rejects writes that would use the reserve.
+    pub fn with_reserve(mut self, reserve: DiskReserve) -> Self {
+        self.reserve = Some(Arc::new(reserve));
+        self
+    }
+
+    /// Whether a blob of this size fits now.
+    pub fn fits(&self, size_bytes: u64) -> bool {
+        self.reserve
+            .as_ref()
+            .is_none_or(|reserve| reserve.fits(size_bytes))
+    }
+
+    /// The disk space, if the store has a reserve and its file system reports a size.
+    pub fn space(&self) -> Option<DiskSpace> {
+        let space = self.reserve.as_ref()?.space().ok();
+        space.filter(|space| space.total_bytes > 0)
+    }
+
+    /// Lists the blobs on the disk.
+    pub async fn inventory(&self) -> Result<Inventory, BlobError> {
+        let folder = Arc::clone(&self.folder);
+        let listing = tokio::task::spawn_blocking(move || Inventory::read(&folder));
+        Ok(listing.await.map_err(io::Error::from)??)
+    }
+
+    /// Stores a blob without reading the existing copy, which may be unreadable.
+    pub async fn replace(
+        &self,
+        sha256: &str,
+        bytes: BoxStream<'static, Result<Bytes, BlobError>>,
+    ) -> Result<(), BlobError> {
+        self.write(bytes, Some(sha256), u64::MAX).await.map(drop)
     }
 
     /// Stores the bytes of a stream under their SHA-256, in bounded memory. Bytes that do not have it,
@@ -193,7 +236,8 @@ impl BlobStore {
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
     {
-        let mut staged = StagedFile::create(&self.incoming).await?;
+        let mut staged =
+            StagedFile::create(&self.folder.join(INCOMING), self.reserve.clone()).await?;
         let (sha256, size_bytes) =
             match receive(bytes, expected, limit_bytes, Some(&mut staged)).await {
                 Ok(received) => received,
@@ -379,13 +423,23 @@ where
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+/// Bytes as lower-case hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write;
     bytes.iter().fold(String::new(), |mut text, byte| {
         // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");
         text
     })
+}
+
+/// The inverse of [`hex`], in either case.
+pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
+    let digit = |digit: &u8| char::from(*digit).to_digit(16);
+    let pairs = text.as_bytes().chunks(2);
+    pairs
+        .map(|pair| Some((digit(&pair[0])? * 16 + digit(pair.get(1)?)?) as u8))
+        .collect()
 }
 
 /// Removes interrupted uploads. Earlier releases left theirs next to the blobs, with a `#` in the name.

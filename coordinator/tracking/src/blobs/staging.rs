@@ -1,5 +1,6 @@
 //! The temporary file of an upload. Receiving, writing and syncing overlap: one after the other, they take twice as long.
 
+use crate::reserve::DiskReserve;
 use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -18,6 +19,7 @@ type Task = Option<JoinHandle<io::Result<()>>>;
 /// Dropping it deletes the file, unless that has been renamed.
 pub(super) struct StagedFile {
     file: Arc<NamedTempFile>,
+    reserve: Option<Arc<DiskReserve>>,
     buffered: Vec<Bytes>,
     buffered_bytes: usize,
     unsynced_bytes: usize,
@@ -26,7 +28,10 @@ pub(super) struct StagedFile {
 }
 
 impl StagedFile {
-    pub(super) async fn create(folder: &Path) -> io::Result<Self> {
+    pub(super) async fn create(
+        folder: &Path,
+        reserve: Option<Arc<DiskReserve>>,
+    ) -> io::Result<Self> {
         let folder = folder.to_owned();
         let create = move || {
             std::fs::create_dir_all(&folder)?;
@@ -37,6 +42,7 @@ impl StagedFile {
         };
         Ok(Self {
             file: Arc::new(spawn_blocking(create).await??),
+            reserve,
             buffered: Vec::new(),
             buffered_bytes: 0,
             unsynced_bytes: 0,
@@ -87,8 +93,10 @@ impl StagedFile {
     async fn start_write(&mut self) -> io::Result<()> {
         join(&mut self.write).await?;
         let (file, pieces) = (Arc::clone(&self.file), std::mem::take(&mut self.buffered));
-        self.buffered_bytes = 0;
+        let bytes = std::mem::take(&mut self.buffered_bytes) as u64;
+        let reserve = self.reserve.clone();
         self.write = Some(spawn_blocking(move || {
+            let _reservation = reserve.map(|reserve| reserve.admit(bytes)).transpose()?;
             pieces
                 .iter()
                 .try_for_each(|piece| file.as_file().write_all(piece))

@@ -12,6 +12,7 @@ mod migrations;
 mod query;
 
 pub(crate) use commits::Commits;
+pub(crate) use migrations::{SCHEMA_VERSION, tables};
 pub(crate) use query::{Query, Value, column, placeholders, record};
 
 use crate::error::TrackingError;
@@ -129,6 +130,11 @@ impl Database {
 
     /// The connection that writes, its schema made or brought up to date.
     pub(crate) async fn connect(&self) -> Result<Connection, TrackingError> {
+        self.connect_at(i64::MAX).await
+    }
+
+    /// The connection that writes, with the schema migrated no further than `version`.
+    pub(crate) async fn connect_at(&self, version: i64) -> Result<Connection, TrackingError> {
         match &self.0 {
             Place::Sqlite(folder) => {
                 tokio::fs::create_dir_all(folder).await.map_err(|error| {
@@ -143,7 +149,11 @@ impl Database {
                 let connecting = async {
                     commits::check(folder, &folder.join(SQLITE_FILE)).await?;
                     let mut connection = options.connect().await?;
-                    migrate(migrations::sqlite(), &mut connection).await?;
+                    migrate(
+                        migrations::up_to(version, migrations::sqlite()),
+                        &mut connection,
+                    )
+                    .await?;
                     Ok(Connection::Sqlite(connection, Commits::open(folder)))
                 };
                 connecting
@@ -158,7 +168,10 @@ impl Database {
                 // database ends it, and nothing of it is stored.
                 answered(connection.execute("SET idle_in_transaction_session_timeout = '10s'"))
                     .await?;
-                let migrating = migrate(migrations::postgres(), &mut connection);
+                let migrating = migrate(
+                    migrations::up_to(version, migrations::postgres()),
+                    &mut connection,
+                );
                 tokio::time::timeout(MIGRATE_WITHIN, migrating)
                     .await
                     .map_err(|_| TrackingError::from(no_answer(MIGRATE_WITHIN)))?
@@ -316,7 +329,7 @@ impl Readers {
     /// Begins to read: every statement sees the same moment. Ends by being dropped.
     pub(crate) async fn begin(&self) -> Result<Transaction<'static>, sqlx::Error> {
         match self {
-            Self::Sqlite(pool) => Ok(Transaction::Sqlite(pool.begin().await?)),
+            Self::Sqlite(pool) => Ok(Transaction::Sqlite(Box::pin(pool.begin()).await?)),
             Self::Postgres(pool) => {
                 let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
                 Ok(Transaction::Postgres(
@@ -402,11 +415,12 @@ impl Transaction<'_> {
     }
 }
 
-/// What a PostgreSQL answers, or that it does not.
-async fn answered<T>(
+/// Bounds the wait for PostgreSQL. The driver's futures are large, and an unoptimised build copies a future into the stack
+/// frame of every caller, so they are boxed here.
+fn answered<T>(
     answer: impl Future<Output = Result<T, sqlx::Error>>,
-) -> Result<T, sqlx::Error> {
-    within(ANSWER_WITHIN, answer).await
+) -> impl Future<Output = Result<T, sqlx::Error>> {
+    within(ANSWER_WITHIN, Box::pin(answer))
 }
 
 async fn within<T>(

@@ -11,7 +11,7 @@ use sqlx::AssertSqlSafe;
 const MANUAL: &str = include_str!("../../../../docs/maintain.md");
 
 /// Record N tells that run N was submitted.
-fn submitted(sequence: u64, at_us: u64) -> OutboxRecord {
+pub fn submitted(sequence: u64, at_us: u64) -> OutboxRecord {
     OutboxRecord {
         sequence,
         at_us,

@@ -1,0 +1,329 @@
+//! A logical dump of the database for backups. It needs no tools or credentials of the database, and a dump of either
+//! database can be restored into the other.
+//!
+//! The format is JSON Lines: the schema version; for each table its name and columns, then one array per row; and last
+//! the number of rows, without which the dump is truncated. Binary values are hexadecimal.
+
+use crate::blobs::unhex;
+use crate::database::{Database, SCHEMA_VERSION, Transaction, Value, column, tables};
+use crate::error::TrackingError;
+use crate::store::{Tracking, closed};
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use sqlx::AssertSqlSafe;
+use std::io::BufRead;
+use tokio::sync::mpsc;
+
+const CHUNK_BYTES: usize = 256 << 10;
+const ROWS_PER_INSERT: usize = 200;
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Line {
+    Row(Vec<Json>),
+    Table { table: String, columns: Vec<String> },
+    Start { schema: i64 },
+    End { rows: u64 },
+}
+
+struct Column {
+    name: String,
+    sql_type: String,
+    is_identity: bool,
+}
+
+impl Column {
+    fn select(&self) -> String {
+        let name = &self.name;
+        match self.sql_type.as_str() {
+            "blob" => format!("hex(\"{name}\")"),
+            "bytea" => format!("encode(\"{name}\", 'hex')"),
+            _ => format!("\"{name}\""),
+        }
+    }
+
+    fn parse(&self, value: Json) -> Option<Value<'static>> {
+        Some(match (self.sql_type.as_str(), value) {
+            ("text", Json::Null) => Value::Text(None),
+            ("text", Json::String(text)) => Value::Text(Some(text.into())),
+            ("bigint" | "integer", Json::Null) => Value::Integer(None),
+            ("bigint" | "integer", number) => number.as_i64()?.into(),
+            ("boolean", Json::Bool(flag)) => flag.into(),
+            ("boolean", number) => (number.as_i64()? != 0).into(),
+            ("blob" | "bytea", Json::String(digits)) => unhex(&digits)?.into(),
+            _ => return None,
+        })
+    }
+}
+
+/// Empty if this version of the schema has no such table.
+async fn columns_of(
+    transaction: &mut Transaction<'_>,
+    table: &str,
+) -> Result<Vec<Column>, sqlx::Error> {
+    let sql = match transaction {
+        Transaction::Sqlite(_) => {
+            "SELECT name, lower(type), 'NO' FROM pragma_table_info($1) ORDER BY cid"
+        }
+        Transaction::Postgres(_) => {
+            "SELECT attname::text, format_type(atttypid, NULL), CASE attidentity WHEN '' THEN 'NO' ELSE 'YES' END \
+             FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
+        }
+    };
+    let rows: Vec<(String, String, String)> =
+        transaction.query(sql).bind(table).fetch_all().await?;
+    let columns = rows.into_iter().map(|(name, sql_type, identity)| Column {
+        name,
+        sql_type,
+        is_identity: identity == "YES",
+    });
+    Ok(columns.collect())
+}
+
+fn invalid(cause: impl std::fmt::Display) -> TrackingError {
+    TrackingError::Invalid(format!("the database dump is not valid: {cause}"))
+}
+
+impl Tracking {
+    /// Streams a consistent dump. Writes continue meanwhile.
+    pub async fn dump(
+        &self,
+    ) -> Result<BoxStream<'static, Result<Bytes, TrackingError>>, TrackingError> {
+        Ok(spawn_dump(self.read().await?))
+    }
+}
+
+fn spawn_dump(snapshot: Transaction<'static>) -> BoxStream<'static, Result<Bytes, TrackingError>> {
+    let (sender, mut chunks) = mpsc::channel(4);
+    tokio::spawn(async move {
+        let last = write_dump(snapshot, &sender).await;
+        // A reader that has left needs no result.
+        let _ = sender.send(last).await;
+    });
+    futures::stream::poll_fn(move |context| chunks.poll_recv(context)).boxed()
+}
+
+/// Sends all chunks but the last, which it returns.
+async fn write_dump(
+    mut snapshot: Transaction<'static>,
+    sender: &mpsc::Sender<Result<Bytes, TrackingError>>,
+) -> Result<Bytes, TrackingError> {
+    // Not this program's version: a newer coordinator may have migrated a shared database.
+    let (schema,): (i64,) = snapshot
+        .query("SELECT MAX(version) FROM _sqlx_migrations")
+        .fetch_one()
+        .await?;
+    check_schema(schema)?;
+    let mut chunk = format!("{}\n", json!({ "schema": schema }));
+    let mut count = 0_u64;
+    let tables: Vec<&str> = tables().collect();
+    for table in tables {
+        let columns = columns_of(&mut snapshot, table).await?;
+        let names: Vec<&String> = columns.iter().map(|column| &column.name).collect();
+        chunk += &format!("{}\n", json!({"table": table, "columns": names}));
+        let values = columns
+            .iter()
+            .map(Column::select)
+            .collect::<Vec<_>>()
+            .join(", ");
+        let sql = match snapshot {
+            Transaction::Sqlite(_) => format!("SELECT json_array({values}) FROM {table}"),
+            Transaction::Postgres(_) => {
+                format!("SELECT json_build_array({values})::text FROM {table}")
+            }
+        };
+        let mut rows = snapshot.query(AssertSqlSafe(sql)).fetch::<(String,)>();
+        while let Some((row,)) = rows.try_next().await? {
+            count += 1;
+            chunk += &row;
+            chunk.push('\n');
+            if chunk.len() >= CHUNK_BYTES {
+                let full = std::mem::take(&mut chunk).into();
+                sender.send(Ok(full)).await.map_err(|_| closed())?;
+            }
+        }
+    }
+    Ok(format!("{chunk}{}\n", json!({ "rows": count })).into())
+}
+
+fn check_schema(schema: i64) -> Result<(), TrackingError> {
+    if schema <= SCHEMA_VERSION {
+        return Ok(());
+    }
+    Err(TrackingError::Invalid(format!(
+        "the database has schema version {schema}, and this program knows up to {SCHEMA_VERSION}; upgrade the program"
+    )))
+}
+
+/// Reads a dump and checks its structure.
+struct Reader<'a> {
+    lines: std::io::Lines<&'a mut dyn BufRead>,
+    columns: usize,
+    rows: u64,
+}
+
+impl<'a> Reader<'a> {
+    /// Also returns the schema version.
+    fn open(dump: &'a mut dyn BufRead) -> Result<(Self, i64), TrackingError> {
+        let mut reader = Self {
+            lines: dump.lines(),
+            columns: 0,
+            rows: 0,
+        };
+        let Line::Start { schema } = reader.read()? else {
+            return Err(invalid("it does not start with a schema version"));
+        };
+        check_schema(schema)?;
+        Ok((reader, schema))
+    }
+
+    fn read(&mut self) -> Result<Line, TrackingError> {
+        let text = self
+            .lines
+            .next()
+            .ok_or_else(|| invalid("it is truncated"))?;
+        let line = serde_json::from_str(&text.map_err(invalid)?).map_err(invalid)?;
+        match &line {
+            Line::Table { table, columns } if tables().any(|known| known == table) => {
+                self.columns = columns.len()
+            }
+            Line::Table { table, .. } => return Err(invalid(format!("unknown table {table:?}"))),
+            Line::Row(values) if values.len() == self.columns => self.rows += 1,
+            Line::Row(_) => return Err(invalid("a row does not match its table")),
+            Line::End { rows } if *rows != self.rows => {
+                return Err(invalid(format!("it has {} of {rows} rows", self.rows)));
+            }
+            Line::Start { .. } | Line::End { .. } => {}
+        }
+        Ok(line)
+    }
+}
+
+/// Checks that a dump is complete, and returns its number of rows.
+pub fn check_dump(dump: &mut dyn BufRead) -> Result<u64, TrackingError> {
+    let (mut reader, _) = Reader::open(dump)?;
+    while !matches!(reader.read()?, Line::End { .. }) {}
+    Ok(reader.rows)
+}
+
+impl Database {
+    /// Loads a dump into an empty database, in one transaction. Outbox records after `outbox_sequence` are left out:
+    /// the dump is newer than the snapshot of the state, which will use those numbers again.
+    pub fn restore<'a>(
+        &'a self,
+        dump: &'a mut dyn BufRead,
+        outbox_sequence: u64,
+    ) -> LocalBoxFuture<'a, Result<(), TrackingError>> {
+        Box::pin(async move {
+            let (mut reader, schema) = Reader::open(dump)?;
+            // Later migrations run on the restored rows when the store is opened.
+            let mut connection = self.connect_at(schema).await?;
+            let mut transaction = connection.begin(std::iter::empty()).await?;
+            transaction
+                .query("DELETE FROM outbox_watermark")
+                .execute()
+                .await?;
+            let mut line = reader.read()?;
+            while let Line::Table { table, columns } = line {
+                let any_row =
+                    transaction.query(AssertSqlSafe(format!("SELECT 1 FROM {table} LIMIT 1")));
+                if any_row.fetch_optional::<()>().await?.is_some() {
+                    return Err(TrackingError::Exists(format!(
+                        "{self} is not empty: table {table} has rows; restore into a new database"
+                    )));
+                }
+                line = load_table(&mut transaction, &mut reader, &table, &columns).await?;
+            }
+            if !matches!(line, Line::End { .. }) {
+                return Err(invalid("a line is out of place"));
+            }
+            for sql in [
+                "DELETE FROM ledger WHERE sequence > $1",
+                "DELETE FROM audit WHERE sequence > $1",
+                "DELETE FROM decision WHERE sequence > $1",
+                "DELETE FROM traffic WHERE sequence > $1",
+                "DELETE FROM books_gap WHERE first_sequence > $1",
+                "UPDATE outbox_watermark SET sequence = $1 WHERE sequence > $1",
+            ] {
+                transaction
+                    .query(sql)
+                    .bind(column(outbox_sequence))
+                    .execute()
+                    .await?;
+            }
+            transaction.commit().await?;
+            Ok(connection.close().await?)
+        })
+    }
+}
+
+/// Inserts the rows of one table, and returns the line after them.
+async fn load_table(
+    transaction: &mut Transaction<'_>,
+    reader: &mut Reader<'_>,
+    table: &str,
+    names: &[String],
+) -> Result<Line, TrackingError> {
+    let known = columns_of(transaction, table).await?;
+    let find = |name: &String| {
+        let found = known.iter().find(|column| column.name == *name);
+        found.ok_or_else(|| invalid(format!("table {table} has no column {name:?}")))
+    };
+    let columns = names.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    let mut values = Vec::new();
+    let next = loop {
+        let row = match reader.read()? {
+            Line::Row(row) => row,
+            next => break next,
+        };
+        for (column, value) in columns.iter().zip(row) {
+            let wrong = || {
+                invalid(format!(
+                    "a value of {table}.{} is no {}",
+                    column.name, column.sql_type
+                ))
+            };
+            values.push(column.parse(value).ok_or_else(wrong)?);
+        }
+        if values.len() >= ROWS_PER_INSERT * names.len() {
+            insert(transaction, table, names, std::mem::take(&mut values)).await?;
+        }
+    };
+    insert(transaction, table, names, values).await?;
+    for Column { name, .. } in known.iter().filter(|column| column.is_identity) {
+        let sql = format!(
+            "SELECT setval(pg_get_serial_sequence('{table}', '{name}'), MAX({name})) FROM {table}"
+        );
+        transaction.query(AssertSqlSafe(sql)).execute().await?;
+    }
+    Ok(next)
+}
+
+async fn insert(
+    transaction: &mut Transaction<'_>,
+    table: &str,
+    names: &[String],
+    values: Vec<Value<'static>>,
+) -> Result<(), sqlx::Error> {
+    if values.is_empty() {
+        return Ok(());
+    }
+    let keep_ids = match transaction {
+        Transaction::Sqlite(_) => "",
+        Transaction::Postgres(_) => "OVERRIDING SYSTEM VALUE",
+    };
+    let rows = transaction.rows(values.len() / names.len(), names.len());
+    let names = names.join("\", \"");
+    let query = transaction.query(AssertSqlSafe(format!(
+        "INSERT INTO {table} (\"{names}\") {keep_ids} VALUES {rows}"
+    )));
+    values
+        .into_iter()
+        .fold(query, |query, value| query.bind(value))
+        .execute()
+        .await
+}

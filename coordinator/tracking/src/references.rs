@@ -1,0 +1,38 @@
+//! Finds the blobs that the database references. A list of the disks alone cannot show that a file is gone from all of them.
+
+use crate::blobs::{BlobId, blob_id};
+use crate::error::TrackingError;
+use crate::store::Tracking;
+use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+impl Tracking {
+    /// The files of runs, model versions and checkpoints.
+    pub fn referenced_blobs(&self) -> BoxFuture<'_, Result<BTreeSet<BlobId>, TrackingError>> {
+        Box::pin(async move {
+            let mut snapshot = self.read().await?;
+            let sql = "SELECT sha256 FROM artifact UNION ALL SELECT files FROM model_version \
+                       UNION ALL SELECT body FROM document WHERE kind = 'checkpoints'";
+            let mut rows = snapshot.query(sql).fetch::<(String,)>();
+            let mut found = BTreeSet::new();
+            while let Some((text,)) = rows.try_next().await? {
+                match blob_id(&text) {
+                    Some(id) => found.extend([id]),
+                    None => collect(&serde_json::from_str(&text).unwrap_or_default(), &mut found),
+                }
+            }
+            Ok(found)
+        })
+    }
+}
+
+fn collect(value: &Value, found: &mut BTreeSet<BlobId>) {
+    found.extend(value["sha256"].as_str().and_then(blob_id));
+    match value {
+        Value::Array(items) => items.iter().for_each(|item| collect(item, found)),
+        Value::Object(fields) => fields.values().for_each(|field| collect(field, found)),
+        _ => {}
+    }
+}

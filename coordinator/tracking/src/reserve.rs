@@ -1,0 +1,119 @@
+//! Keeps uploads out of the disk space that the Raft log needs. Without that space no command is accepted, not even the
+//! one that revokes the uploader's token.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Bounds of the headroom in which the log and its snapshots grow. Between them it is 2 % of the disk.
+const MIN_HEADROOM_BYTES: u64 = 16 << 20;
+const MAX_HEADROOM_BYTES: u64 = 1 << 30;
+
+/// The space on one file system.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// Size of the file system.
+    pub total_bytes: u64,
+    /// Free space, including the reserve.
+    pub free_bytes: u64,
+    /// Space that uploads must leave free.
+    pub reserve_bytes: u64,
+}
+
+impl DiskSpace {
+    fn of(folder: &Path, reserve_bytes: u64) -> io::Result<Self> {
+        let stat = rustix::fs::statvfs(folder)?;
+        Ok(Self {
+            total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+            reserve_bytes,
+        })
+    }
+
+    /// Free space above the reserve.
+    pub fn usable_bytes(&self) -> u64 {
+        self.free_bytes.saturating_sub(self.reserve_bytes)
+    }
+
+    /// Whether less than 1 MiB is usable. Rejected uploads are deleted, so the usable space rarely reaches zero.
+    pub fn is_full(&self) -> bool {
+        self.usable_bytes() < 1 << 20
+    }
+
+    /// Whether an operator should add space soon.
+    pub fn is_low(&self) -> bool {
+        self.usable_bytes() < (self.total_bytes / 20).clamp(64 << 20, 10 << 30)
+    }
+}
+
+/// Admits writes to one folder. Clones share the count of writes in flight.
+#[derive(Debug, Clone)]
+pub struct DiskReserve {
+    folder: PathBuf,
+    reserve_bytes: u64,
+    log_folder: PathBuf,
+    log_floor_bytes: u64,
+    in_flight_bytes: Arc<AtomicU64>,
+}
+
+/// Space for a write in flight, until this is dropped.
+pub(crate) struct Reservation(Arc<AtomicU64>, u64);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::SeqCst);
+    }
+}
+
+impl DiskReserve {
+    /// Protects a log that stops below `log_floor_bytes` of free space. A folder on another file system has no reserve.
+    pub fn new(folder: &Path, log_folder: &Path, log_floor_bytes: u64) -> io::Result<Self> {
+        let shares_disk = folder.metadata()?.dev() == log_folder.metadata()?.dev();
+        let headroom = (DiskSpace::of(folder, 0)?.total_bytes / 50)
+            .clamp(MIN_HEADROOM_BYTES, MAX_HEADROOM_BYTES);
+        Ok(Self {
+            folder: folder.to_owned(),
+            reserve_bytes: if shares_disk {
+                log_floor_bytes + headroom
+            } else {
+                0
+            },
+            log_folder: log_folder.to_owned(),
+            log_floor_bytes,
+            in_flight_bytes: Arc::default(),
+        })
+    }
+
+    /// Gives up half of the headroom, so that metrics are still stored when files no longer are.
+    pub(crate) fn with_half_headroom(mut self) -> Self {
+        self.reserve_bytes -= self.reserve_bytes.saturating_sub(self.log_floor_bytes) / 2;
+        self
+    }
+
+    /// The disk of the folder or that of the log, whichever has less usable space.
+    pub fn space(&self) -> io::Result<DiskSpace> {
+        Ok(std::cmp::min_by_key(
+            DiskSpace::of(&self.folder, self.reserve_bytes)?,
+            DiskSpace::of(&self.log_folder, self.log_floor_bytes)?,
+            DiskSpace::usable_bytes,
+        ))
+    }
+
+    /// Reserves space for a write. Concurrent writes are added up, or each would count on the same free space.
+    pub(crate) fn admit(&self, bytes: u64) -> io::Result<Reservation> {
+        let others = self.in_flight_bytes.fetch_add(bytes, Ordering::SeqCst);
+        let reservation = Reservation(Arc::clone(&self.in_flight_bytes), bytes);
+        if !self.fits(others + bytes) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(reservation)
+    }
+
+    /// Whether so many bytes fit now. If the file system reports no size, the write itself has to find out.
+    pub fn fits(&self, bytes: u64) -> bool {
+        let space = DiskSpace::of(&self.folder, self.reserve_bytes).unwrap_or_default();
+        space.total_bytes == 0 || space.usable_bytes() > bytes
+    }
+}
