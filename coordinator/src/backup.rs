@@ -1,7 +1,7 @@
 //! What is left after a loss: backups of the replicated state, looked into or made the beginning of a new
 //! cluster, and the log of a coordinator that must go on without a majority.
 
-use crate::member::{Member, MemberError};
+use crate::member::{Member, MemberError, check_unused};
 use crate::storage::{Beginning, RealDisk, Store, StoreError, load_snapshot, save_first_snapshot};
 use coordinator_core::state::commands;
 use coordinator_core::state::{Command, Entry, Event, State};
@@ -30,6 +30,8 @@ pub struct Summary {
     pub tokens: usize,
     /// Records that had not reached the tracking database.
     pub outbox: usize,
+    /// Number of the newest outbox record. A restored database must have no later one.
+    pub outbox_sequence: u64,
 }
 
 /// Why a backup cannot be used.
@@ -162,17 +164,26 @@ pub fn inspect(file: &Path) -> Result<Summary, BackupError> {
         tenants: state.tenants().keys().count(),
         tokens: state.tokens().len(),
         outbox: state.outbox().len(),
+        outbox_sequence: state.outbox_sequence(),
     })
 }
 
 /// Makes a backup the beginning of a new cluster, with one coordinator and an authority of its own.
+/// Without an address the coordinator is standalone.
 ///
 /// # Errors
 ///
 /// The backup cannot be read, or the folder is in use.
-pub fn restore(file: &Path, data_folder: &Path, address: &str) -> Result<Summary, BackupError> {
+pub fn restore(
+    file: &Path,
+    data_folder: &Path,
+    address: Option<&str>,
+) -> Result<Summary, BackupError> {
     let summary = inspect(file)?;
-    Member::found(data_folder, address)?;
+    match address {
+        Some(address) => drop(Member::found(data_folder, address)?),
+        None => check_unused(data_folder)?,
+    }
     let (metadata, mut state) = load_snapshot(file)?;
     // Whoever belonged to the old cluster is certified by another authority.
     state.leave_cluster();

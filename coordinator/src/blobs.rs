@@ -2,17 +2,26 @@
 //! agreed on is, and what is missing here is fetched from whoever has it.
 //!
 //! Blobs are named by their content, so copies cannot differ, and nothing has to be agreed on.
+//! In the background, `repair` copies every blob to every coordinator, and `scrub` finds damaged copies.
 
-use crate::peers::Peers;
+mod repair;
+mod scrub;
+
+pub use repair::Replication;
+
+use crate::peers::{BLOB_SIZE_HEADER, Peers};
 use bytes::Bytes;
+use coordinator_replica::files::write_quorum;
 use coordinator_tracking::{BlobError, BlobStore};
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use platform_proto::peer::peer_service_client::PeerServiceClient;
 use platform_proto::peer::{BlobName, BlobPart};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 /// Of a copy under way.
@@ -26,8 +35,21 @@ const MOST_REMEMBERED: usize = 100_000;
 pub struct Blobs {
     local: BlobStore,
     peers: Option<Peers>,
-    /// Those that a majority is known to have. Nobody deletes any.
+    /// Those that a majority is known to have. Cleared when repair finds copies missing.
     kept: Arc<Mutex<HashSet<String>>>,
+}
+
+type Content = BoxStream<'static, Result<Bytes, BlobError>>;
+
+/// Where a blob is after an attempt to fetch it.
+enum Fetched {
+    Stored,
+    /// The local disk has no space for it, so it is read from a peer.
+    Remote {
+        size_bytes: u64,
+        content: Content,
+    },
+    Missing,
 }
 
 fn unavailable(status: &Status) -> BlobError {
@@ -54,8 +76,10 @@ impl Blobs {
             return Ok(Some(size_bytes));
         }
         // Apart: every submit asks, and would carry the room that a copy from elsewhere takes.
-        Box::pin(self.fetch(sha256)).await?;
-        self.local.size(sha256).await
+        match Box::pin(self.fetch(sha256)).await? {
+            Fetched::Remote { size_bytes, .. } => Ok(Some(size_bytes)),
+            Fetched::Stored | Fetched::Missing => self.local.size(sha256).await,
+        }
     }
 
     /// Whether it is stored as [`Blobs::put`] promises. Whoever hears so keeps no copy, so those that an
@@ -83,8 +107,10 @@ impl Blobs {
     ) -> Result<BoxStream<'static, Result<Bytes, BlobError>>, BlobError> {
         match self.local.get(sha256).await {
             Err(BlobError::NotFound(_) | BlobError::Damaged { .. }) => {
-                self.fetch(sha256).await?;
-                self.local.get(sha256).await
+                match Box::pin(self.fetch(sha256)).await? {
+                    Fetched::Remote { content, .. } => Ok(content),
+                    Fetched::Stored | Fetched::Missing => self.local.get(sha256).await,
+                }
             }
             found => found,
         }
@@ -127,7 +153,8 @@ impl Blobs {
             return Ok(());
         }
         let others = peers.others();
-        let mut wanted = others.len().div_ceil(2);
+        let local_copies = usize::from(self.local.exists(sha256).await?);
+        let mut wanted = write_quorum(others.len() + 1) - local_copies;
         let copies = others.into_iter().map(|peer| {
             let (copier, sha256) = (self.clone(), sha256.to_owned());
             // A task of its own: it goes on when a majority is reached.
@@ -202,32 +229,68 @@ impl Blobs {
         stored.map(drop)
     }
 
-    /// Takes a blob from the first peer that has it; nothing where nobody does.
-    async fn fetch(&self, sha256: &str) -> Result<(), BlobError> {
+    /// A client for each other coordinator. It connects when it is first used.
+    fn clients(&self) -> BTreeMap<u64, PeerServiceClient<Channel>> {
         let Some(peers) = &self.peers else {
-            return Ok(());
+            return BTreeMap::new();
         };
-        for peer in peers.others() {
+        let others = peers.others().into_iter();
+        others
+            .filter_map(|peer| Some((peer, peers.client(peer).ok()?)))
+            .collect()
+    }
+
+    async fn fetch(&self, sha256: &str) -> Result<Fetched, BlobError> {
+        self.fetch_from(sha256, self.clients().into_iter().collect())
+            .await
+    }
+
+    /// Copies a blob from the first source that has it intact.
+    async fn fetch_from(
+        &self,
+        sha256: &str,
+        sources: Vec<(u64, PeerServiceClient<Channel>)>,
+    ) -> Result<Fetched, BlobError> {
+        let mut outcome = Ok(Fetched::Missing);
+        for (peer, mut client) in sources {
             let name = BlobName {
                 sha256: sha256.to_owned(),
             };
-            let asked = async { peers.client(peer)?.get_blob(name).await };
-            match asked.await {
-                Ok(parts) => {
-                    let bytes = parts.into_inner().map_ok(|part| Bytes::from(part.content));
-                    self.local.put(sha256, bytes, u64::MAX).await?;
-                    return Ok(());
-                }
-                Err(status) if status.code() == Code::NotFound => {}
+            let response = match client.get_blob(name).await {
+                Ok(response) => response,
+                Err(status) if status.code() == Code::NotFound => continue,
                 Err(status) => {
                     tracing::warn!(
                         peer,
                         message = status.message(),
                         "cannot look for a blob there"
                     );
+                    continue;
                 }
+            };
+            let header = response.metadata().get(BLOB_SIZE_HEADER);
+            let size_bytes: Option<u64> = header.and_then(|size| size.to_str().ok()?.parse().ok());
+            let parts = response
+                .into_inner()
+                .map_ok(|part| Bytes::from(part.content));
+            let content = parts.map_err(|status| unavailable(&status)).boxed();
+            if let Some(size_bytes) = size_bytes.filter(|size| !self.local.fits(*size)) {
+                return Ok(Fetched::Remote {
+                    size_bytes,
+                    content,
+                });
+            }
+            match self.local.replace(sha256, content).await {
+                Ok(()) => return Ok(Fetched::Stored),
+                // That copy is damaged, or its coordinator has stopped.
+                Err(error @ (BlobError::Source(_) | BlobError::Mismatch { .. })) => {
+                    outcome = Err(BlobError::Unavailable(format!(
+                        "copying from coordinator {peer}: {error}"
+                    )));
+                }
+                Err(error) => return Err(error),
             }
         }
-        Ok(())
+        outcome
     }
 }

@@ -43,7 +43,7 @@ pub mod duties {
     pub use crate::leader::membership::{Step, next_step};
 }
 
-use crate::blobs::Blobs;
+use crate::blobs::{Blobs, Replication};
 use crate::driver::{DriverConfig, DriverHandle, DriverThread};
 use crate::member::Member;
 use crate::peers::{PeerMessages, Peers};
@@ -52,8 +52,8 @@ use crate::seal::Seal;
 pub use api::{LARGEST_BLOB_BYTES, http_reference};
 use coordinator_core::model::Role;
 use coordinator_replica::ReplicaConfig;
-use coordinator_tracking::{BlobStore, Tracking};
-pub use coordinator_tracking::{Database, check_path};
+use coordinator_tracking::{BlobStore, DiskReserve, Tracking};
+pub use coordinator_tracking::{Database, check_dump, check_path};
 use metrics_exporter_prometheus::PrometheusHandle;
 pub use platform_transport::Certificate;
 use std::net::SocketAddr;
@@ -189,6 +189,12 @@ pub async fn start(
     let seal = Seal::of(member.as_deref(), folder)?;
     let mut driver_config = DriverConfig::new(&raft_folder);
     let disk = Arc::clone(&driver_config.disk);
+    let log_floor_bytes = driver_config.free_floor_bytes;
+    let reserve = |name: &str| {
+        let path = folder.join(name);
+        DiskReserve::new(&path, &raft_folder, log_floor_bytes)
+            .map_err(|source| CoordinatorError::File { path, source })
+    };
     let (mut peers, mut passing_on) = (None, None);
     if let Some(member) = &member {
         let connector = member.connector().map_err(member_error)?;
@@ -219,8 +225,20 @@ pub async fn start(
         );
         tracking = tracking.keeping_a_part();
     }
+    if config.database.is_none() {
+        tracking = tracking.with_reserve(reserve("tracking")?);
+    }
     tracking = tracking.numbered_by(model_numbers::numbering(&driver));
     let local_blobs = BlobStore::open(&folder.join("blobs")).await?;
+    let local_blobs = local_blobs.with_reserve(reserve("blobs")?);
+    let blobs = Blobs::new(local_blobs.clone(), peers);
+    let own_id = member.as_ref().map_or(1, |member| member.card.id);
+    let replication = Arc::new(Replication::new(
+        own_id,
+        blobs.clone(),
+        driver.clone(),
+        tracking.clone(),
+    ));
     let tokens = LocalTokens::of(&driver, member.as_deref(), &config).await?;
     let run_tokens = RunTokens::new(&seal::material(member.as_deref(), folder)?);
     let hub = sessions::Hub::new(run_tokens.clone());
@@ -254,7 +272,8 @@ pub async fn start(
         run_tokens,
         driver: driver.clone(),
         tracking,
-        blobs: Blobs::new(local_blobs.clone(), peers),
+        blobs,
+        replication: Arc::clone(&replication),
         hub,
         lease: config.lease,
         metrics: config.metrics.clone(),
@@ -263,6 +282,12 @@ pub async fn start(
     let mut tls = None;
     let mut background = JoinSet::new();
     background.spawn(loops);
+    let stop_repair = shutdown.clone();
+    background.spawn(async move {
+        stop_repair
+            .run_until_cancelled(Box::pin(replication.run()))
+            .await;
+    });
     let posting = shutdown
         .clone()
         .run_until_cancelled_owned(api::post_weekly(app.clone()));

@@ -306,7 +306,12 @@ fn certify(authority: &Authority, card: &Card, request: &str) -> Result<String, 
     authority.certify(request, &subject, &hosts, SystemTime::now())
 }
 
-fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
+/// Checks that a data folder belongs to no coordinator yet.
+///
+/// # Errors
+///
+/// It has a membership or a log.
+pub fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
     if let Some(member) = Member::load(data_folder)? {
         return Err(MemberError::Exists {
             folder: data_folder.to_owned(),

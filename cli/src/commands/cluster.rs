@@ -1,5 +1,9 @@
 //! `platform cluster`.
 
+mod backup_folder;
+mod backups;
+mod storage;
+
 use super::Outcome;
 use super::serve::lock;
 use crate::client::{Client, escape};
@@ -11,17 +15,14 @@ use crate::output::{Paint, Printer, amounts};
 use clap::Subcommand;
 use coordinator::backup;
 use http::Method;
-use http_body_util::BodyExt as _;
 use platform_proto::http::{ClusterView, JoinTokenCreated, JoinTokenRequest, LeaderRequest};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// `platform cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// Show the leader, voters, lag and cluster fingerprint
+    /// Show coordinators, file replication, disk space and fault tolerance
     Status,
     /// Create a single-use join token, valid for one hour
     #[command(after_help = "\
@@ -43,10 +44,18 @@ Examples:
         id: u64,
     },
     /// Remove a coordinator from the cluster permanently
+    ///
+    /// Fails if the coordinator has, or may have, the last copy of a stored file.
     Remove {
         /// Its id
         #[arg(value_name = "ID")]
         id: u64,
+        /// Remove it even if files are lost
+        #[arg(long)]
+        force: bool,
+        /// Only check whether it can be removed
+        #[arg(long)]
+        dry_run: bool,
         /// Do not ask
         #[arg(long, short)]
         yes: bool,
@@ -60,7 +69,10 @@ Examples:
         #[arg(long, short)]
         yes: bool,
     },
-    /// Save or inspect a backup of the replicated state
+    /// Create or verify a complete backup: state, database and files
+    #[command(subcommand)]
+    Backup(backups::Backup),
+    /// Save or inspect a snapshot of the replicated state only
     #[command(subcommand)]
     Snapshot(Snapshot),
     /// Recover from a lost quorum with one stopped coordinator
@@ -81,17 +93,7 @@ Examples:
     /// Create a new cluster from a backup
     ///
     /// The data folder must be empty. Coordinators and agents must join the new cluster again.
-    Restore {
-        /// The backup
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
-        /// Folder of the new first coordinator [default: $PLATFORM_HOME/data/coordinator]
-        #[arg(long, value_name = "DIR")]
-        data: Option<PathBuf>,
-        /// Where the others, agents and clients will reach it
-        #[arg(long, value_name = "HOST:PORT")]
-        address: String,
-    },
+    Restore(backups::Restore),
 }
 
 /// `platform cluster snapshot`.
@@ -123,7 +125,15 @@ pub async fn run(global: &Global, printer: &Printer, verb: Cluster) -> Outcome {
             token(&global.client()?, printer, request).await
         }
         Cluster::TransferLeader { id } => transfer_leader(&global.client()?, printer, id).await,
-        Cluster::Remove { id, yes } => remove(&global.client()?, printer, id, yes).await,
+        Cluster::Remove {
+            id,
+            force,
+            dry_run: true,
+            ..
+        } => check_removal(&global.client()?, printer, id, force).await,
+        Cluster::Remove { id, force, yes, .. } => {
+            remove(&global.client()?, printer, id, force, yes).await
+        }
         Cluster::Revoke { node, yes } => revoke(&global.client()?, printer, &node, yes).await,
         Cluster::Snapshot(Snapshot::Save { file }) => save(&global.client()?, printer, &file).await,
         Cluster::Snapshot(Snapshot::Inspect { file }) => inspect(printer, &file),
@@ -135,14 +145,8 @@ pub async fn run(global: &Global, printer: &Printer, verb: Cluster) -> Outcome {
             let data = config::data_folder(data, "coordinator")?;
             recover(printer, &data, &reason, force)
         }
-        Cluster::Restore {
-            file,
-            data,
-            address,
-        } => {
-            let data = config::data_folder(data, "coordinator")?;
-            restore(printer, &file, &data, &address)
-        }
+        Cluster::Backup(verb) => backups::run(global, printer, verb).await,
+        Cluster::Restore(args) => backups::restore(printer, args).await,
     }
 }
 
@@ -210,11 +214,19 @@ fn votes(view: &ClusterView) -> (usize, usize) {
 /// The coordinators, and how many more may fail.
 fn status_text(view: &ClusterView, paint: Paint) -> String {
     if view.coordinators.is_empty() {
-        return "one coordinator, on its own machine; `platform coordinator init` begins a cluster"
-            .to_owned();
+        let text =
+            "one coordinator, on its own machine; `platform coordinator init` begins a cluster";
+        return match &view.storage {
+            Some(stored) => format!(
+                "{text}\n\n{}{}",
+                pairs(&storage::standalone_facts(stored)),
+                storage::warnings(stored)
+            ),
+            None => text.to_owned(),
+        };
     }
     let rows = view.coordinators.iter().map(|one| {
-        vec![
+        let mut row = vec![
             one.id.to_string(),
             one.address.clone(),
             one.state.clone(),
@@ -224,31 +236,53 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
                 (0, 1..) => "?".to_owned(),
                 (_, entries) => entries.to_string(),
             },
-        ]
+        ];
+        row.extend(
+            view.storage
+                .iter()
+                .flat_map(|stored| storage::cells(stored, one.id)),
+        );
+        row
     });
-    let heading = [
+    let mut heading = vec![
         ("id", 0),
-        ("address", 3),
+        ("address", 5),
         ("state", 1),
         ("reachable", 2),
-        ("entries behind", 4),
+        ("entries behind", 6),
     ];
+    if view.storage.is_some() {
+        heading.extend([("files missing", 3), ("disk free", 4)]);
+    }
     let rows = ranked_table(&heading, rows.collect(), paint);
     let (voters, heard) = votes(view);
     let spare = heard.saturating_sub(voters / 2 + 1);
     let may_fail = match spare {
         _ if heard <= voters / 2 => "too many have failed".to_owned(),
         0 => "none: with one less nothing can be agreed on".to_owned(),
-        spare => format!("{spare} of {voters}"),
+        spare => match &view.storage {
+            Some(stored) => storage::may_fail(stored, voters),
+            None => format!("{spare} of {voters} for the log; copies of files were not checked"),
+        },
     };
-    let facts = pairs(&[
-        ("may fail now", may_fail),
+    let mut facts = vec![("may fail now", may_fail)];
+    facts.extend(
+        view.storage
+            .as_ref()
+            .map(|stored| ("files", storage::files(stored))),
+    );
+    facts.extend([
         ("elections", view.term.to_string()),
         ("log index", view.commit_index.to_string()),
         ("feature level", view.feature_level.to_string()),
         ("authority", view.authority.clone().unwrap_or_default()),
     ]);
-    format!("{rows}\n\n{facts}")
+    let warnings = view
+        .storage
+        .as_ref()
+        .map(storage::warnings)
+        .unwrap_or_default();
+    format!("{rows}\n\n{}{warnings}", pairs(&facts))
 }
 
 /// Prints the token alone on standard output, so that a script can capture it.
@@ -281,14 +315,35 @@ async fn transfer_leader(client: &Client, printer: &Printer, id: u64) -> Outcome
     Ok(exit::DONE)
 }
 
-async fn remove(client: &Client, printer: &Printer, id: u64, yes: bool) -> Outcome {
+async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool) -> Outcome {
+    // An older coordinator would ignore `dry_run` and remove it.
+    if client
+        .get::<ClusterView>("/v1/cluster")
+        .await?
+        .storage
+        .is_none()
+    {
+        return Err(
+            Failure::error("--dry-run needs a leader, and all coordinators upgraded")
+                .hint("platform cluster status"),
+        );
+    }
+    let path = format!("/v1/cluster/coordinators/{id}?dry_run=true&force={force}");
+    let view: ClusterView = client.delete(&path).await?;
+    printer.result(&view, |_| {
+        format!("coordinator {id} can be removed; nothing was changed")
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn remove(client: &Client, printer: &Printer, id: u64, force: bool, yes: bool) -> Outcome {
     if !yes {
         printer.confirm(&format!(
             "let coordinator {id} go for good? it can only join again as a new one"
         ))?;
     }
     let view: ClusterView = client
-        .delete(&format!("/v1/cluster/coordinators/{id}"))
+        .delete(&format!("/v1/cluster/coordinators/{id}?force={force}"))
         .await?;
     printer.result(&view, |paint| status_text(&view, paint))?;
     Ok(exit::DONE)
@@ -312,26 +367,9 @@ async fn revoke(client: &Client, printer: &Printer, node: &str, yes: bool) -> Ou
 /// Writes the file whole and checked, or not at all.
 async fn save(client: &Client, printer: &Printer, file: &Path) -> Outcome {
     let partial = file.with_extension("partial");
-    let mut out = std::fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&partial)
-        .map_err(on_path("write", &partial))?;
-    let mut body = client.stream("/v1/cluster/snapshot").await?;
-    let bar = printer.bar(0, "{msg} {bytes} {bytes_per_sec}");
-    bar.set_message("saving");
-    while let Some(frame) = body.frame().await {
-        let frame = frame
-            .map_err(|error| Failure::unavailable(format!("the backup broke off: {error}")))?;
-        if let Ok(chunk) = frame.into_data() {
-            out.write_all(&chunk).map_err(on_path("write", &partial))?;
-            bar.inc(chunk.len() as u64);
-        }
-    }
+    let bar = printer.bar(0, "saving {bytes} {bytes_per_sec}");
+    backups::download(client, "/v1/cluster/snapshot", &partial, &bar).await?;
     bar.finish_and_clear();
-    out.sync_all().map_err(on_path("write", &partial))?;
     let holds = backup::inspect(&partial).map_err(|error| Failure::error(error.to_string()))?;
     std::fs::rename(&partial, file).map_err(on_path("write", file))?;
     printer.result(&holds, |_| summary_text(&holds))?;
@@ -358,18 +396,6 @@ fn summary_text(holds: &backup::Summary) -> String {
         ("tokens", holds.tokens.to_string()),
         ("records for the books", holds.outbox.to_string()),
     ])
-}
-
-fn restore(printer: &Printer, file: &Path, data: &Path, address: &str) -> Outcome {
-    let holds =
-        backup::restore(file, data, address).map_err(|error| Failure::error(error.to_string()))?;
-    printer.result(&holds, |_| summary_text(&holds))?;
-    printer.note(&format!(
-        "a new cluster lies in {0}; start it: platform coordinator --data {0}\n\
-         tokens of people hold as before; coordinators and agents join anew: platform cluster token",
-        data.display()
-    ));
-    Ok(exit::DONE)
 }
 
 /// Says what would be lost, and does it only with --force.
@@ -429,6 +455,7 @@ mod tests {
             feature_level: 1,
             coordinators: coordinators.collect(),
             authority: None,
+            storage: None,
         }
     }
 
@@ -437,6 +464,27 @@ mod tests {
         let view = leaderless([true, false, false]);
         insta::assert_snapshot!(status_text(&view, Paint::default()));
         insta::assert_snapshot!(without_leader(&view).unwrap());
+    }
+
+    #[test]
+    fn single_copies_and_full_disks_are_shown() {
+        let storage = serde_json::json!({
+            "files": 258, "under_replicated": 40, "single_copy": 16, "unavailable": 0, "unavailable_files": [], "may_fail": 0,
+            "coordinators": [{"id": 2, "missing_files": 40, "disk": {"state": "full", "free_bytes": 9, "reserve_bytes": 9}}],
+        });
+        let view = ClusterView {
+            leader: 1,
+            storage: serde_json::from_value(storage).unwrap(),
+            ..leaderless([true; 3])
+        };
+        let text = status_text(&view, Paint::default());
+        for expected in [
+            "none: some files have a single copy",
+            "258: 40 under-replicated, 16 with a single copy",
+            "the disk of coordinator 2 is full",
+        ] {
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]

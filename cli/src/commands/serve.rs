@@ -273,7 +273,7 @@ fn not_started(error: coordinator::CoordinatorError) -> Failure {
 }
 
 /// The database with this URL, if one is named.
-fn database(url: Option<&str>) -> Result<Option<Database>, Failure> {
+pub(super) fn database(url: Option<&str>) -> Result<Option<Database>, Failure> {
     url.map(Database::postgres)
         .transpose()
         .map_err(|error| Failure::usage(error.to_string()))

@@ -11,6 +11,7 @@
 
 mod appends;
 mod codec;
+pub mod files;
 mod log;
 mod membership;
 mod replica;

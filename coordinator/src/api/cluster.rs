@@ -1,15 +1,15 @@
 //! Members of the cluster: list, join, renew certificates, remove.
 
-use super::App;
 use super::agents::agent_key_hash;
 use super::auth::Call;
 use super::error::ApiError;
 use super::lines::Octets;
 use super::passing_on::subject;
+use super::{App, storage};
 use crate::listener::Caller;
 use crate::member::Member;
 use crate::secrets::{self, hash_secret};
-use axum::extract::{ConnectInfo, Path, State};
+use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
 use coordinator_core::model::{
@@ -45,7 +45,15 @@ fn addresses(app: &App) -> BTreeMap<u64, String> {
 }
 
 /// GET /v1/cluster. The leader answers, or any coordinator while there is no leader.
-pub async fn show(State(app): State<App>) -> Result<Json<ClusterView>, ApiError> {
+pub async fn show(Call { app, identity }: Call) -> Result<Json<ClusterView>, ApiError> {
+    let mut view = membership(&app).await?;
+    if view.leader != 0 {
+        view.storage = Box::pin(storage::view(&app, identity.role)).await;
+    }
+    Ok(view)
+}
+
+async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
     let status = app.driver.status().await?;
     let in_group: BTreeMap<u64, &MemberStatus> =
         status.members.iter().map(|one| (one.id, one)).collect();
@@ -93,6 +101,7 @@ pub async fn show(State(app): State<App>) -> Result<Json<ClusterView>, ApiError>
         commit_index: status.commit_index,
         feature_level,
         coordinators,
+        storage: None,
         authority: app
             .member
             .as_ref()
@@ -332,7 +341,7 @@ pub async fn announce(
     if let Some(Event::Rejected { refusal }) = applied.events.first() {
         return Err(refusal.clone().into());
     }
-    show(State(app)).await
+    membership(&app).await
 }
 
 /// POST /v1/cluster/leader.
@@ -354,15 +363,28 @@ pub async fn set_leader(
         .hint("see them with: platform cluster status"));
     }
     app.driver.transfer_lead(to)?;
-    show(State(app)).await
+    membership(&app).await
+}
+
+/// Options for removing a coordinator.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub struct RemovalQuery {
+    /// Remove it even if it has the last copy of a file.
+    #[serde(default)]
+    force: bool,
+    /// Only check whether it can be removed.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 /// DELETE /v1/cluster/coordinators/{id}.
 pub async fn remove(
     Call { app, identity }: Call,
     Path(id): Path<u64>,
+    Query(query): Query<RemovalQuery>,
 ) -> Result<Json<ClusterView>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
+    let removal = app.replication.lock_removal().await;
     let status = app.driver.status().await?;
     let rest = status
         .members
@@ -380,13 +402,23 @@ pub async fn remove(
         .allowed("a coordinator without which a majority is heard")
         .hint("bring another one back, or add one, first"));
     }
+    if !query.force {
+        Box::pin(storage::check_removal(&app, &status, id)).await?;
+    }
+    if query.dry_run {
+        return match addresses(&app).contains_key(&id) {
+            true => membership(&app).await,
+            false => Err(ApiError::not_found(format!("there is no coordinator {id}"))),
+        };
+    }
     app.propose(
         &identity,
         None,
         Command::RemoveCoordinator(commands::RemoveCoordinator { id }),
     )
     .await?;
-    show(State(app)).await
+    drop(removal);
+    show(Call { app, identity }).await
 }
 
 /// DELETE /v1/cluster/agents/{node}.
@@ -403,7 +435,7 @@ pub async fn revoke(
     )
     .await?;
     app.hub.end_session(&node);
-    show(State(app)).await
+    membership(&app).await
 }
 
 /// GET /v1/cluster/snapshot. Returns the current state as a file that `platform cluster restore` reads.

@@ -4,6 +4,7 @@
 //! this module deliberately lacks: any opinion on who belongs to the group, which is raft's, and on who
 //! may speak, which is the certificate's and the state's.
 
+pub mod inventory;
 mod sending;
 mod service;
 
@@ -14,3 +15,5 @@ pub use service::PeerMessages;
 pub const LARGEST_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 /// Of a snapshot at a time.
 const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
+/// Response header of `GetBlob` with the size in bytes.
+pub const BLOB_SIZE_HEADER: &str = "blob-size";

@@ -1,6 +1,6 @@
 //! From the other coordinators: what they say goes to the driver, once it is known who speaks.
 
-use super::LARGEST_MESSAGE_BYTES;
+use super::{BLOB_SIZE_HEADER, LARGEST_MESSAGE_BYTES, inventory};
 use crate::driver::DriverHandle;
 use crate::listener::Caller;
 use crate::storage::{Disk, Incoming, Received, StoreError};
@@ -12,7 +12,8 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use platform_proto::peer::peer_service_server::{PeerService, PeerServiceServer};
 use platform_proto::peer::{
-    BlobName, BlobPart, BlobStored, MessageBatch, MessagesEnded, SnapshotChunk, SnapshotReceived,
+    BlobList, BlobName, BlobPart, BlobStored, ListBlobsRequest, MessageBatch, MessagesEnded,
+    SnapshotChunk, SnapshotReceived,
 };
 use platform_transport::{Party, Subject};
 use protobuf::Message as _;
@@ -114,6 +115,21 @@ fn blob_status(error: &BlobError) -> Status {
 #[tonic::async_trait]
 impl PeerService for PeerMessages {
     type GetBlobStream = BoxStream<'static, Result<BlobPart, Status>>;
+    type ListBlobsStream = BoxStream<'static, Result<BlobList, Status>>;
+
+    async fn list_blobs(
+        &self,
+        request: Request<ListBlobsRequest>,
+    ) -> Result<Response<Self::ListBlobsStream>, Status> {
+        self.authenticate(&request)?;
+        let inventory = self
+            .blobs
+            .inventory()
+            .await
+            .map_err(|error| blob_status(&error))?;
+        let messages = inventory::encode(inventory, self.blobs.space());
+        Ok(Response::new(messages.map(Ok).boxed()))
+    }
 
     async fn put_blob(
         &self,
@@ -139,7 +155,8 @@ impl PeerService for PeerMessages {
         request: Request<BlobName>,
     ) -> Result<Response<Self::GetBlobStream>, Status> {
         self.authenticate(&request)?;
-        let content = self.blobs.get(&request.into_inner().sha256).await;
+        let sha256 = request.into_inner().sha256;
+        let content = self.blobs.get(&sha256).await;
         let parts = content
             .map_err(|error| blob_status(&error))?
             .map_ok(|bytes| BlobPart {
@@ -147,7 +164,13 @@ impl PeerService for PeerMessages {
                 content: bytes.into(),
             })
             .map_err(|error| blob_status(&error));
-        Ok(Response::new(parts.boxed()))
+        let mut response = Response::new(parts.boxed());
+        if let Ok(Some(size_bytes)) = self.blobs.size(&sha256).await {
+            response
+                .metadata_mut()
+                .insert(BLOB_SIZE_HEADER, size_bytes.into());
+        }
+        Ok(response)
     }
 
     async fn messages(

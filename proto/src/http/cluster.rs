@@ -21,6 +21,60 @@ pub struct ClusterView {
     /// SHA-256 fingerprint of the certificate authority, in hexadecimal. Clients check the cluster by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
+    /// Stored files and disks. Absent without a leader, and until all coordinators have feature level 16.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageView>,
+}
+
+/// Replication of stored files. Only copies on reachable coordinators count.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StorageView {
+    /// Number of files.
+    pub files: usize,
+    /// Files that have a copy, but not one on every coordinator.
+    pub under_replicated: usize,
+    /// Files with exactly one copy.
+    pub single_copy: usize,
+    /// Files without a copy.
+    pub unavailable: usize,
+    /// SHA-256 of up to 100 unavailable files. Only platform administrators get them.
+    pub unavailable_files: Vec<String>,
+    /// How many more coordinators may fail while every file stays readable, and changes and uploads are accepted.
+    pub may_fail: usize,
+    /// The coordinators that listed their files.
+    pub coordinators: Vec<FileStoreView>,
+}
+
+/// The file store of one coordinator.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FileStoreView {
+    /// Id of the coordinator.
+    pub id: u64,
+    /// Files of which it has no copy.
+    pub missing_files: usize,
+    /// Its disk. Absent if the file system reports no size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<CoordinatorDisk>,
+}
+
+/// The disk of a coordinator's files or of its log, whichever is fuller.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CoordinatorDisk {
+    /// `ok`, `low`, or `full` (it accepts no files).
+    pub state: String,
+    /// Free space, including the reserve.
+    pub free_bytes: u64,
+    /// Space reserved for the replicated log.
+    pub reserve_bytes: u64,
+}
+
+/// What a complete backup contains besides the snapshot and the database dump.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupContents {
+    /// SHA-256 of every file that is stored or referenced.
+    pub files: Vec<String>,
+    /// Whether the coordinators share no database, so that a dump has only the leader's part.
+    pub partial_database: bool,
 }
 
 /// One coordinator of a cluster.

@@ -1,0 +1,199 @@
+//! The replication rules for stored files, shared by the coordinator and the cluster simulator.
+//!
+//! An upload is acknowledged once a majority of the coordinators has it. Every coordinator then pulls what it lacks, so
+//! full replication is one copy on each. Files are immutable and never deleted, so none of this needs consensus.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The SHA-256 of a file.
+pub type FileId = [u8; 32];
+
+/// Copies that an upload needs before it is acknowledged.
+pub fn write_quorum(coordinators: usize) -> usize {
+    coordinators / 2 + 1
+}
+
+/// Where the files are, as one coordinator sees it.
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    members: BTreeSet<u64>,
+    stored: BTreeMap<u64, BTreeSet<FileId>>,
+    files: BTreeSet<FileId>,
+}
+
+/// A summary of a [`Survey`]. Only copies on coordinators that responded count.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Health {
+    /// All known files.
+    pub total: usize,
+    /// Files with a copy, but not one on every coordinator.
+    pub under_replicated: usize,
+    /// Files with exactly one copy.
+    pub single_copy: usize,
+    /// Files without a copy.
+    pub unavailable: usize,
+    /// How many more coordinators can be lost without losing a file.
+    pub may_fail: usize,
+    /// Files that each responding coordinator lacks.
+    pub missing: BTreeMap<u64, usize>,
+}
+
+/// Why removing a coordinator could lose files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RemovalRisk {
+    /// It has the only reachable copy of so many files.
+    LastCopy(usize),
+    /// It does not respond, and so many files have no reachable copy.
+    PossiblyLastCopy(usize),
+    /// Neither it nor a majority of the remaining voters responded.
+    Unknown,
+}
+
+impl Survey {
+    /// `stored` has the files of each member that responded. `expected` are files known to have been stored.
+    pub fn new(
+        members: BTreeSet<u64>,
+        stored: BTreeMap<u64, BTreeSet<FileId>>,
+        mut expected: BTreeSet<FileId>,
+    ) -> Self {
+        expected.extend(stored.values().flatten());
+        Self {
+            members,
+            stored,
+            files: expected,
+        }
+    }
+
+    /// All known files.
+    pub fn files(&self) -> &BTreeSet<FileId> {
+        &self.files
+    }
+
+    fn holders(&self, file: &FileId) -> impl Iterator<Item = u64> {
+        let holding = self
+            .stored
+            .iter()
+            .filter(move |(_, files)| files.contains(file));
+        holding.map(|(id, _)| *id)
+    }
+
+    /// Files without a reachable copy.
+    pub fn unavailable(&self) -> impl Iterator<Item = &FileId> {
+        self.files
+            .iter()
+            .filter(|file| self.holders(file).next().is_none())
+    }
+
+    /// The files that a member has to pull, each with its sources. Files with the fewest copies come first.
+    pub fn repairs(&self, member: u64) -> Vec<(FileId, Vec<u64>)> {
+        let mut repairs = Vec::new();
+        for file in &self.files {
+            let mut sources: Vec<u64> = self.holders(file).collect();
+            if !sources.is_empty() && !sources.contains(&member) {
+                // Spreads the reads over the sources.
+                let first = usize::from(file[0]) % sources.len();
+                sources.rotate_left(first);
+                repairs.push((*file, sources));
+            }
+        }
+        repairs.sort_by_key(|(_, sources)| sources.len());
+        repairs
+    }
+
+    /// Counts the copies.
+    pub fn health(&self) -> Health {
+        let total = self.files.len();
+        let missing = self
+            .stored
+            .iter()
+            .map(|(id, files)| (*id, total - files.len()));
+        let mut health = Health {
+            total,
+            may_fail: self.stored.len().saturating_sub(1),
+            missing: missing.collect(),
+            ..Health::default()
+        };
+        let all_responded = self.stored.len() == self.members.len();
+        for file in &self.files {
+            let copies = self.holders(file).count();
+            health.unavailable += usize::from(copies == 0);
+            health.single_copy += usize::from(copies == 1);
+            health.under_replicated += usize::from((1..self.members.len()).contains(&copies));
+            // No further failure can harm a file that is certainly lost.
+            if copies > 0 || !all_responded {
+                health.may_fail = health.may_fail.min(copies.saturating_sub(1));
+            }
+        }
+        health
+    }
+
+    /// Checks that no file is lost with a member. `voters` are the voters that remain.
+    pub fn check_removal(&self, member: u64, voters: &[u64]) -> Result<(), RemovalRisk> {
+        if let Some(files) = self.stored.get(&member) {
+            return match files
+                .iter()
+                .filter(|file| self.holders(file).count() == 1)
+                .count()
+            {
+                0 => Ok(()),
+                files => Err(RemovalRisk::LastCopy(files)),
+            };
+        }
+        let responded = voters.iter().filter(|id| self.stored.contains_key(id));
+        if responded.count() < write_quorum(voters.len()) {
+            return Err(RemovalRisk::Unknown);
+        }
+        match self.unavailable().count() {
+            0 => Ok(()),
+            files => Err(RemovalRisk::PossiblyLastCopy(files)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three members, of which the first ones respond with these files. Files 1 and 2 are expected.
+    fn survey(stored: &[&[u8]]) -> Survey {
+        let ids = |files: &[u8]| {
+            files
+                .iter()
+                .map(|file| [*file; 32])
+                .collect::<BTreeSet<_>>()
+        };
+        let stored = (1..).zip(stored.iter().map(|files| ids(files)));
+        Survey::new([1, 2, 3].into(), stored.collect(), ids(&[1, 2]))
+    }
+
+    #[test]
+    fn the_rarest_file_is_repaired_first_and_limits_fault_tolerance() {
+        let survey = survey(&[&[1, 2], &[1], &[]]);
+        assert_eq!(
+            survey.repairs(3),
+            [([2; 32], vec![1]), ([1; 32], vec![2, 1])]
+        );
+        let health = survey.health();
+        assert_eq!(
+            (health.under_replicated, health.single_copy, health.may_fail),
+            (2, 1, 0)
+        );
+    }
+
+    #[test]
+    fn removal_is_refused_only_if_it_could_lose_a_file() {
+        let remove_third = |stored: &[&[u8]]| survey(stored).check_removal(3, &[1, 2]);
+        assert_eq!(remove_third(&[&[1], &[2], &[1, 2]]), Ok(()));
+        assert_eq!(remove_third(&[&[1], &[2]]), Ok(()));
+        assert_eq!(remove_third(&[&[1], &[1], &[1]]), Ok(()), "lost already");
+        assert_eq!(
+            remove_third(&[&[1], &[1], &[2]]),
+            Err(RemovalRisk::LastCopy(1))
+        );
+        assert_eq!(
+            remove_third(&[&[1], &[1]]),
+            Err(RemovalRisk::PossiblyLastCopy(1))
+        );
+        assert_eq!(remove_third(&[&[1, 2]]), Err(RemovalRisk::Unknown));
+    }
+}
