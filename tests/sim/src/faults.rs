@@ -107,7 +107,9 @@ impl World {
             63..67 => (Fault::DiskError(member), 3_000_000),
             67..70 => (Fault::DiskFull(member), 5_000_000),
             // One at a time: the others hold what it held.
-            70 if self.is_group_whole() => (Fault::DiskLost(member), 3_000_000),
+            70 if self.is_group_whole() && self.do_files_tolerate_a_loss() => {
+                (Fault::DiskLost(member), 3_000_000)
+            }
             70..76 => (Fault::ClockJumped(member), 20_000_000),
             76..79 => (Fault::ClockStopped(member), 10_000_000),
             79..84 => (Fault::Stopped(Party::Member(member)), 8_000_000),
@@ -169,7 +171,7 @@ impl World {
     }
 
     /// An operator removes a coordinator that will not come back, and lets a new one join on an empty disk.
-    fn replace_member(&mut self, m: usize) {
+    pub fn replace_member(&mut self, m: usize) {
         if self.members[m].running.is_some() {
             self.crash_member(m);
         }

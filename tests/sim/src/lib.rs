@@ -13,6 +13,7 @@
 mod books;
 mod disk;
 mod faults;
+mod files;
 #[allow(dead_code, reason = "the fixtures serve the tests of several crates")]
 #[path = "../../../coordinator/core/src/fixtures.rs"]
 mod fixtures;

@@ -13,6 +13,7 @@ use coordinator::duties::Concerned;
 use coordinator_core::model::{MemberKey, NodeName};
 use coordinator_core::scheduler::Planner;
 use coordinator_core::state::Event;
+use coordinator_replica::files::FileId;
 use coordinator_replica::{
     Effects, Input, ProposalRefused, Replica, ReplicaConfig, Role, decode_entry, encode_entry,
     encode_snapshot, read_snapshot,
@@ -37,6 +38,8 @@ pub struct Member {
     /// Counts its starts: what was meant for an earlier life does not reach a later one.
     pub life: u64,
     pub disk: Disk,
+    /// Its file store, which survives restarts.
+    pub files: BTreeSet<FileId>,
     pub running: Option<Running>,
     /// How far its wall clock is off.
     pub clock_error_us: i64,
@@ -133,6 +136,7 @@ impl Member {
             id,
             life: 0,
             disk,
+            files: BTreeSet::new(),
             running: None,
             clock_error_us: 0,
             disk_delay_us: DISK_DELAY_US,

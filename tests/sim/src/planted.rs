@@ -55,6 +55,10 @@ pub enum Defect {
     TagFilledIn,
     /// An audit entry reaches the books with another actor.
     AuditRewritten,
+    /// A file is copied at its upload, and never again.
+    FilesNotRepaired,
+    /// A coordinator is removed although it has the last copy of a file.
+    LastCopyRemoved,
 }
 
 impl Defect {

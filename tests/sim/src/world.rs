@@ -6,6 +6,7 @@
 use crate::books::Books;
 use crate::disk::Disk;
 use crate::faults::Fault;
+use crate::files::Files;
 use crate::judge::{Judge, Violation};
 use crate::machines::{Down, Machine, MachineEvent, Session, Up};
 use crate::members::{Member, MemberEvent};
@@ -129,6 +130,7 @@ pub struct World {
     pub calls: Vec<Call>,
     pub watcher: Watcher,
     pub books: Books,
+    pub files: Files,
     pub judge: Judge,
     pub faults: BTreeMap<&'static str, u64>,
     /// Processes that stand still, and until when.
@@ -168,6 +170,7 @@ impl World {
             calls: Vec::new(),
             watcher: Watcher::default(),
             books: Books::default(),
+            files: Files::new(seed),
             judge: Judge::new(1),
             faults: BTreeMap::new(),
             stopped: BTreeMap::new(),
@@ -203,6 +206,7 @@ impl World {
             }
             self.note(&happening);
             self.happen(happening);
+            self.step_files();
             if self.has_healed && self.happened.is_multiple_of(64) && self.is_done() {
                 let members = self
                     .members
@@ -213,6 +217,11 @@ impl World {
                 break;
             }
             if self.now_us > DEADLINE_US {
+                if !self.are_files_replicated() {
+                    self.judge
+                        .blame(self.now_us, "I14", "files stay under-replicated");
+                    break;
+                }
                 let unended = self.judge.reference.live().iter().next();
                 let seen = match unended {
                     Some(run) => self.judge.why_alive(*run),
@@ -244,6 +253,7 @@ impl World {
             && reference.live().is_empty()
             && reference.outbox().is_empty()
             && self.is_group_whole()
+            && self.are_files_replicated()
             && self.members.iter().all(|member| {
                 member
                     .running

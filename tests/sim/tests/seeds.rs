@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 /// Within so many seeds each defect is found.
 const SEEDS_FOR_A_DEFECT: u64 = 100;
 /// What can be judged without the tracking store: the points of metrics (I8) are its own.
-const JUDGED: [&str; 12] = [
-    "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13",
+const JUDGED: [&str; 13] = [
+    "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14",
 ];
 
 #[test]
