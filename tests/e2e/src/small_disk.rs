@@ -54,12 +54,14 @@ pub struct ReadOnly(PathBuf);
 impl ReadOnly {
     /// Writes by files that are open already go on.
     pub fn new(folder: &Path) -> Self {
-        let mount = |options: &[&str]| {
-            let mut mount = Command::new("mount");
-            finish(mount.args(options).arg(folder).arg(folder)).expect(0);
+        let mount = |options: &[&str], from: &Path, to: &Path| {
+            finish(Command::new("mount").args(options).arg(from).arg(to)).expect(0);
         };
-        mount(&["--bind"]);
-        mount(&["-o", "remount,bind,ro"]);
+        // Prepared elsewhere: a mount cannot become read-only while a file on it is open for writing.
+        let staging = tempfile::tempdir().unwrap_or_else(|error| panic!("no folder: {error}"));
+        mount(&["--bind"], folder, staging.path());
+        mount(&["-o", "remount,bind,ro"], folder, staging.path());
+        mount(&["--move"], staging.path(), folder);
         Self(folder.to_owned())
     }
 }
