@@ -5,6 +5,9 @@ import { useEffect, useState } from "../vendor/preact-htm.js";
 
 /** @typedef {{page: string, id: string | undefined, query: URLSearchParams}} Route */
 
+/** Names that pages had in earlier releases, so that bookmarks still open. */
+const RENAMED = new Map([["now", "cluster"], ["money", "costs"], ["people", "teams"]]);
+
 /** @param {string} hash @returns {Route} */
 export function parse(hash) {
   const [path, query] = hash.replace(/^#\/?/, "").split(/\?(.*)/s);
@@ -15,7 +18,7 @@ export function parse(hash) {
   } catch {
     // A link that was typed by hand; the server says that there is no such thing.
   }
-  return { page: page || "runs", id: id || undefined, query: new URLSearchParams(query) };
+  return { page: page ? RENAMED.get(page) ?? page : "runs", id: id || undefined, query: new URLSearchParams(query) };
 }
 
 /**
