@@ -175,6 +175,19 @@ impl World {
             .copied()
             .filter(|other| *other != id)
             .collect();
+        // It is also a command in the log, so those that remain have applied every earlier membership change.
+        let others = self.members.iter().filter(|member| member.id != id);
+        let mut groups =
+            others.filter_map(|member| Some(member.running.as_ref()?.replica.status().members));
+        if !groups.all(|group| {
+            group
+                .iter()
+                .filter(|one| one.is_voter)
+                .map(|one| &one.id)
+                .eq(&self.wanted)
+        }) {
+            return;
+        }
         let verdict = self.survey(leader).check_removal(id, &remaining);
         self.say(|| format!("the operator removes member {id}: {verdict:?}"));
         if verdict.is_err() && self.planted != Some(Defect::LastCopyRemoved) {
