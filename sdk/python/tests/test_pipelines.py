@@ -18,7 +18,7 @@ import pyarrow
 import pytest
 
 import engineersofai_platform as platform
-from engineersofai_platform.pipelines import fingerprints, parameters
+from engineersofai_platform.pipelines import fingerprints, parameters, states
 from engineersofai_platform.pipelines.values import Decoder, Encoder, stored_in, text_of
 
 
@@ -191,6 +191,7 @@ def parameter(**declared):
         ({"annotation": "bool | None"}, "OFF", False),
         ({"annotation": typing.Optional[bool]}, "None", None),
         ({"annotation": typing.Optional[str]}, "1.10", "1.10"),
+        ({"annotation": typing.Literal["1", "2"]}, "1", "1"),
         ({"default": "en"}, "no", "no"),
         ({"default": 1}, "007", 7),
         ({"default": 1}, "0.5", 0.5),
@@ -226,6 +227,21 @@ def test_a_step_in_another_module_gets_what_the_script_assigns_there(script):
         print([(name, value) for name, _, value in variables.changed(steps.train)])
         """
     assert script(code)[0] == "[(('steps', '', 'A'), 2)]\n"
+
+
+def test_a_literal_parameter_takes_only_its_choices():
+    with pytest.raises(platform.PlatformError, match="allowed are 1, 2"):
+        parameters.parse("7", parameter(annotation=typing.Literal["1", "2"]))
+
+
+def test_the_state_of_a_link_includes_its_target(tmp_path):
+    link, found = tmp_path / "latest", set()
+    for version in ("v1", "v2"):
+        (tmp_path / version).mkdir()
+        link.symlink_to(version)
+        found.add(states.state_of(states.STATUS, str(link), {}))
+        link.unlink()
+    assert len(found) == 2
 
 
 def test_a_script_is_not_submitted_without_the_globals_that_its_guard_sets(script, online):

@@ -97,7 +97,7 @@ class Cache:
             # The key has these by content, which also holds for a large file that was only copied again.
             is_in_key = any(path.rsplit("/", up)[0] in in_key for up in range(path.count("/")))
             is_named = path in by_name or os.path.join(script.ROOT, path) in by_name
-            is_skipped = is_named or is_in_key and kind != states.LISTING
+            is_skipped = is_named or is_in_key and kind != states.LISTING and not os.path.islink(path)
             return None if is_skipped and kind not in (states.OUTPUT, states.SCRATCH) else self._state(kind, path)
 
         try:

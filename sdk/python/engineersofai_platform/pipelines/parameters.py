@@ -8,6 +8,7 @@ import datetime
 import json
 import pathlib
 import re
+import typing
 
 from .._errors import PlatformError, say
 from .values import Decoder, Encoder, text_of
@@ -54,6 +55,12 @@ def _types(parameter: inspect.Parameter) -> list[str]:
 
 def parse(text: str, parameter: inspect.Parameter) -> Any:
     """The value for a parameter. Raises PlatformError if the text does not fit its type."""
+    if typing.get_origin(parameter.annotation) is typing.Literal and not text.startswith(('"', "{")):
+        choices = typing.get_args(parameter.annotation)
+        for choice in choices:
+            if text in (str(choice), json.dumps(choice, default=str)):
+                return choice
+        raise PlatformError(f"--param {parameter.name}={text} is not valid; allowed are {', '.join(map(str, choices))}")
     types = _types(parameter)
     readers = [_READERS[name] for name in types if name in _READERS]
     try:

@@ -41,7 +41,7 @@ def manifest() -> dict[str, str]:
         for name in inner + names:
             path = os.path.join(folder, name)
             if os.path.islink(path):
-                state = LINK + os.readlink(path)
+                state = LINK + os.path.realpath(path).removeprefix(script.ROOT + os.sep)
             else:
                 state = _hash_file(path)[0] if os.path.isfile(path) else FOLDER
             found[os.path.relpath(path, script.ROOT)] = state
@@ -56,10 +56,12 @@ def below(project: dict[str, str], folder: str) -> dict[str, str]:
 def state_of(kind: str, path: str, project: dict[str, str]) -> str:
     """A text that changes when the dependency changes."""
     if os.path.isabs(path):
+        # A step that resolves a link such as `latest` opens only the target, which stays the same when the link moves.
+        target = os.path.realpath(path) if os.path.islink(path) else ""
         try:
-            return _on_disk(kind, path)
+            return target + _on_disk(kind, path)
         except OSError:
-            return MISSING
+            return target + MISSING
     if kind == TREE:
         return digest(*sorted(below(project, path).items()))
     if kind == LISTING:

@@ -86,7 +86,7 @@ class Trace:
             self._handle(self._probe, path)
             return original(path, *args, **kwargs)
 
-        for name in ("stat", "lstat", "access"):
+        for name in ("stat", "lstat", "access", "readlink"):
             original = getattr(os, name)
             wrapper = _Wrapper(original, functools.partial(probe, original))
             setattr(os, name, wrapper)
@@ -129,7 +129,7 @@ class Trace:
         if "\0" in text:
             return None
         path = os.path.abspath(text)
-        if is_within(path, script.ROOT) or ".." in text:
+        if is_within(path, script.ROOT) or ".." in text and os.path.realpath(path) != os.path.realpath(text):
             path = os.path.realpath(text)
         if is_within(path, script.ROOT):
             return os.path.relpath(path, script.ROOT)
