@@ -30,19 +30,3 @@ fn on_erased(method: MethodFilter, call: Erased) -> MethodRouter<App> {
 pub fn get<T>(handler: impl Handler<T, App>) -> MethodRouter<App> {
     on(MethodFilter::GET, handler)
 }
-
-pub fn post<T>(handler: impl Handler<T, App>) -> MethodRouter<App> {
-    on(MethodFilter::POST, handler)
-}
-
-pub fn put<T>(handler: impl Handler<T, App>) -> MethodRouter<App> {
-    on(MethodFilter::PUT, handler)
-}
-
-pub fn patch<T>(handler: impl Handler<T, App>) -> MethodRouter<App> {
-    on(MethodFilter::PATCH, handler)
-}
-
-pub fn delete<T>(handler: impl Handler<T, App>) -> MethodRouter<App> {
-    on(MethodFilter::DELETE, handler)
-}

@@ -5,7 +5,7 @@
 
 use crate::MAX_KEYS_PER_RUN;
 use crate::error::TrackingError;
-use crate::names::{check_key, check_model, check_path, is_sha256, is_tracked_run};
+use crate::names::{check_key, check_model, check_not_log, check_path, is_sha256, is_tracked_run};
 use crate::points::Point;
 use crate::views::Artifact;
 use platform_spec::checkpoints::Shard;
@@ -42,6 +42,16 @@ impl Record {
                 Body::Model { files, .. } | Body::Shard { files, .. } | Body::Outputs { files, .. },
             ) => files,
             _ => &[],
+        }
+    }
+
+    /// Turns it into an error if it would replace the stored log of the run.
+    pub(crate) fn protect_log(&mut self, run: &str) {
+        if matches!(self.body, Ok(Body::Artifact(_) | Body::Outputs { .. })) {
+            let mut files = self.files().iter();
+            if let Err(error) = files.try_for_each(|file| check_not_log(run, &file.path)) {
+                self.body = Err(error);
+            }
         }
     }
 

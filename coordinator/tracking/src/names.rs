@@ -69,6 +69,18 @@ pub(crate) fn check_model(name: &str) -> Result<(), String> {
     }
 }
 
+/// Rejects the paths at which nodes store the logs of a run. Only nodes write them.
+pub fn check_not_log(run: &str, path: &str) -> Result<(), String> {
+    let is_submitted = run.starts_with("run-") && !run.contains('.');
+    let name = path.strip_prefix("logs/attempt-").unwrap_or_default();
+    if is_submitted && name.contains("-member-") && name.ends_with(".log") {
+        return Err(format!(
+            "{path:?} is the stored log of {run}, which cannot be replaced or deleted; use another path"
+        ));
+    }
+    Ok(())
+}
+
 /// Checks the path of an artifact, or of a model's file: relative, `/` between parts, and it never leaves its folder on any
 /// operating system that may one day read it.
 pub fn check_path(path: &str) -> Result<(), String> {

@@ -12,8 +12,10 @@ use crate::export;
 use crate::journal::{Body, Record};
 use crate::names::is_tracked_run;
 use crate::views::{Appended, Author, Past};
+use futures::FutureExt as _;
 use platform_spec::OutboxRecord;
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -153,9 +155,17 @@ impl Writer {
             }
         }
         let outcome = match &mut self.connection {
-            Some(connection) => commit(connection, stored, &mut answers, &mut runs)
-                .await
-                .map_err(TrackingError::from),
+            Some(connection) => {
+                // This is the only writer: a panic on one request's input must not end it.
+                let committed =
+                    AssertUnwindSafe(commit(connection, stored, &mut answers, &mut runs));
+                match committed.catch_unwind().await {
+                    Ok(committed) => committed.map_err(TrackingError::from),
+                    Err(_) => Err(TrackingError::Unavailable(
+                        "a write failed with an internal error".to_owned(),
+                    )),
+                }
+            }
             None => Err(self.outage.borrow().clone().unwrap_or_else(not_reached)),
         };
         if let Err(error) = outcome {

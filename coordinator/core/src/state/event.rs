@@ -58,6 +58,8 @@ pub enum Event {
         /// Number of the calendar entry or request; 0 for other changes.
         number: u64,
     },
+    /// A change to the tracking database was added to the audit log.
+    ChangeAudited,
     /// A schedule was changed or triggered.
     ScheduleChanged,
     /// A channel of notifications, its queue or their settings changed.

@@ -6,18 +6,18 @@ use super::ask::Ask;
 use super::entities::answer;
 use super::error::Failure;
 use super::places::{Owner, Place, beneath, check_inner, entries};
-use super::runs::{self, ById, find, find_own};
+use super::runs::{self, ById, find};
 use super::{logged_models, traces};
 use crate::api::auth::Call;
+use crate::api::changes::Resource;
 use crate::api::media::media_type;
-use crate::api::methods::{delete, get, put};
-use crate::api::{App, LARGEST_BLOB_BYTES};
+use crate::api::{ApiError, App, LARGEST_BLOB_BYTES};
+use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, Request};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
-use coordinator_tracking::{Artifact, Edits, Which};
+use coordinator_tracking::{Artifact, Edits, Which, check_not_log};
 use futures::TryStreamExt as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,33 +25,33 @@ use serde_json::{Value, json};
 /// Files of logged models and traces, by what they belong to and their path.
 const KIND: &str = "file";
 
-/// Routes below `mlflow-artifacts`.
-pub fn router() -> Router<App> {
-    Router::new()
-        .route("/artifacts", get(list))
-        .route(
-            "/artifacts/{*path}",
-            get(read).merge(put(write)).merge(delete(remove)),
-        )
-        .fallback(async || Failure::no_endpoint())
+/// What the files belong to, if the caller may see it.
+async fn resource(call: &Call, owner: &Owner) -> Result<Resource, Failure> {
+    Ok(match owner {
+        Owner::Run(run) => call.run_resource(&find(call, run).await?),
+        Owner::Model(id) => logged_models::find(call, id).await?.resource(),
+        Owner::Trace(id) => traces::find(call, id).await?.resource(),
+    })
 }
 
-/// Who may use the files of something.
-enum Use {
-    Read,
-    Change,
-}
-
-async fn check(call: &Call, owner: &Owner, what: Use) -> Result<(), Failure> {
-    match (owner, what) {
-        (Owner::Run(run), Use::Read) => drop(find(call, run).await?),
-        (Owner::Run(run), Use::Change) => drop(find_own(call, run).await?),
-        (Owner::Model(id), Use::Read) => drop(logged_models::find(call, id).await?),
-        (Owner::Model(id), Use::Change) => drop(logged_models::find_own(call, id).await?),
-        (Owner::Trace(id), Use::Read) => drop(traces::find(call, id).await?),
-        (Owner::Trace(id), Use::Change) => drop(traces::find_own(call, id).await?),
+fn protect_log(owner: &Owner, path: &str) -> Result<(), ApiError> {
+    match owner {
+        Owner::Run(run) => check_not_log(run, path).map_err(ApiError::forbidden),
+        Owner::Model(_) | Owner::Trace(_) => Ok(()),
     }
-    Ok(())
+}
+
+/// The content address of the file at a place.
+async fn address_at(app: &App, place: &Place) -> Result<Option<String>, Failure> {
+    match &place.owner {
+        Owner::Run(run) => Ok(app.tracking.artifact(run, &place.path).await?),
+        Owner::Model(id) | Owner::Trace(id) => {
+            let id = format!("{id}/{}", place.path);
+            let found = app.tracking.documents(KIND, Which::One(&id)).await?.pop();
+            let file = found.map(|file| file.read::<Artifact>()).transpose()?;
+            Ok(file.map(|file| file.sha256))
+        }
+    }
 }
 
 /// All files of something, by path.
@@ -122,7 +122,7 @@ fn nothing_at(path: &str) -> Failure {
 }
 
 /// PUT mlflow-artifacts/artifacts/PATH.
-async fn write(
+pub async fn write(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
     request: Request,
@@ -134,7 +134,9 @@ async fn write(
             "{path:?} belongs to no run; allowed are paths below the artifact_uri of a run or a model"
         ))
     })?;
-    check(&call, &place.owner, Use::Change).await?;
+    let resource = resource(&call, &place.owner).await?;
+    protect_log(&place.owner, &place.path)?;
+    call.authorize_logging(&resource).await?;
     let bytes = request.into_body().into_data_stream();
     let bytes = bytes.map_err(std::io::Error::other);
     let (sha256, size_bytes) = call.app.blobs.take(bytes, LARGEST_BLOB_BYTES).await?;
@@ -143,6 +145,9 @@ async fn write(
         sha256,
         size_bytes,
     };
+    if let Some(old) = address_at(&call.app, &place).await? {
+        call.audit_replacement(&resource.name, &old, &file).await?;
+    }
     keep(&call.app, &place, file).await
 }
 
@@ -156,10 +161,13 @@ fn last(params: Vec<(String, String)>) -> String {
 }
 
 /// GET mlflow-artifacts/artifacts/PATH.
-async fn read(call: Call, Path(params): Path<Vec<(String, String)>>) -> Result<Response, Failure> {
+pub async fn read(
+    call: Call,
+    Path(params): Path<Vec<(String, String)>>,
+) -> Result<Response, Failure> {
     let path = last(params);
     let place = Place::parse(&path)?.ok_or_else(|| nothing_at(&path))?;
-    check(&call, &place.owner, Use::Read).await?;
+    resource(&call, &place.owner).await?;
     send(&call.app, &place).await
 }
 
@@ -188,18 +196,27 @@ fn attachment(name: &str) -> String {
 }
 
 /// DELETE mlflow-artifacts/artifacts/PATH: a file, or a folder with all that is in it.
-async fn remove(
+pub async fn remove(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
 ) -> Result<Json<Value>, Failure> {
     let path = last(params);
     let place = Place::parse(&path)?.ok_or_else(|| nothing_at(&path))?;
-    check(&call, &place.owner, Use::Change).await?;
+    let resource = resource(&call, &place.owner).await?;
+    call.require_owner(&resource)?;
     let folder = beneath(&place.path);
     let files = files_of(&call.app, &place.owner).await?.into_iter();
     let paths = files.map(|file| file.path);
     let is_meant = |path: &String| *path == place.path || path.starts_with(&folder);
-    forget(&call.app, &place.owner, paths.filter(is_meant).collect()).await?;
+    let paths: Vec<String> = paths.filter(is_meant).collect();
+    for path in &paths {
+        protect_log(&place.owner, path)?;
+    }
+    let count = paths.len().to_string();
+    let details = [("path", place.path.as_str()), ("files", &count)];
+    let remove = forget(&call.app, &place.owner, paths);
+    call.audited("artifact.delete", &resource.name, &details, remove)
+        .await?;
     Ok(answer(json!({})))
 }
 
@@ -211,11 +228,11 @@ pub struct Folder {
 }
 
 /// GET mlflow-artifacts/artifacts?path=. Paths of the answer are those in the folder.
-async fn list(Ask(call, folder): Ask<Folder>) -> Result<Json<Value>, Failure> {
+pub async fn list(Ask(call, folder): Ask<Folder>) -> Result<Json<Value>, Failure> {
     let Some(place) = Place::parse(&folder.path)? else {
         return Ok(answer(json!({})));
     };
-    check(&call, &place.owner, Use::Read).await?;
+    resource(&call, &place.owner).await?;
     let files = files_of(&call.app, &place.owner).await?;
     Ok(answer(json!({ "files": listed(&files, &place.path, "") })))
 }

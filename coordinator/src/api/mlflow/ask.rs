@@ -9,7 +9,14 @@ use axum::extract::{FromRequest, FromRequestParts as _, RawPathParams, Request};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+
+/// Parts of a request are stored inside other JSON, which `serde_json` reads back to a depth of 128.
+const MAX_DEPTH: usize = 64;
+/// The items of a list may become parameters of one SQL statement.
+const MAX_LIST_ITEMS: usize = 10_000;
+/// Times are stored as signed 64-bit microseconds.
+const MAX_TIME_MS: i64 = i64::MAX / 1000;
 
 /// Who asks, and what for.
 pub struct Ask<T>(pub Call, pub T);
@@ -45,7 +52,24 @@ async fn read(request: Request, app: &App) -> Result<(Call, Map<String, Value>),
     }
     fields.extend(in_path);
     fields.retain(|_, value| !value.is_null());
+    for (name, value) in &fields {
+        check_size(value, 1).map_err(|why| Failure::invalid(format!("{name:.80} {why}")))?;
+    }
     Ok((call, fields))
+}
+
+fn check_size(value: &Value, depth: usize) -> Result<(), String> {
+    let check = |inner| check_size(inner, depth + 1);
+    match value {
+        _ if depth > MAX_DEPTH => Err(format!("is nested more than {MAX_DEPTH} levels deep")),
+        Value::Array(items) if items.len() > MAX_LIST_ITEMS => Err(format!(
+            "has a list of {} items; allowed are {MAX_LIST_ITEMS}",
+            items.len()
+        )),
+        Value::Array(items) => items.iter().try_for_each(check),
+        Value::Object(fields) => fields.values().try_for_each(check),
+        _ => Ok(()),
+    }
 }
 
 /// Fields of a query. One that comes several times is a list.
@@ -72,12 +96,34 @@ impl<'de> Deserialize<'de> for Whole {
         let number = match &value {
             Value::String(text) => text.parse().ok(),
             value => value.as_i64().or_else(|| {
-                let number = value.as_f64().filter(|number| number.fract() == 0.0);
+                let fits = |number: &f64| number.fract() == 0.0 && number.abs() < i64::MAX as f64;
+                let number = value.as_f64().filter(fits);
                 number.map(|number| number as i64)
             }),
         };
         let number = number.map(Self);
-        number.ok_or_else(|| D::Error::custom(format!("{value} is not a whole number")))
+        number.ok_or_else(|| D::Error::custom(format!("{value} is not a whole number of 64 bits")))
+    }
+}
+
+/// A time, which clients send in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Time {
+    /// Microseconds since 1970; 0 for earlier times.
+    pub us: u64,
+}
+
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let Whole(ms) = Whole::deserialize(from)?;
+        if ms > MAX_TIME_MS {
+            return Err(D::Error::custom(format!(
+                "the time {ms} is out of range; times are milliseconds since 1970, so divide nanoseconds by 1,000,000"
+            )));
+        }
+        Ok(Self {
+            us: ms.max(0) as u64 * 1000,
+        })
     }
 }
 
@@ -103,10 +149,13 @@ pub struct Texts(pub Vec<String>);
 
 impl<'de> Deserialize<'de> for Texts {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let texts = match Value::deserialize(from)? {
+        let mut texts: Vec<String> = match Value::deserialize(from)? {
             Value::String(text) => vec![text],
             value => Vec::deserialize(value).map_err(D::Error::custom)?,
         };
+        // A repeated id would multiply the response.
+        let mut seen = HashSet::new();
+        texts.retain(|text| seen.insert(text.clone()));
         Ok(Self(texts))
     }
 }
@@ -170,7 +219,8 @@ impl Page {
         most: usize,
     ) -> Result<(Vec<T>, Option<String>), Failure> {
         let (limit, skip) = (self.limit(usual, most)?, self.skip()?);
-        let next = (all.len() > skip + limit).then(|| (skip + limit).to_string());
+        let end = skip.saturating_add(limit);
+        let next = (all.len() > end).then(|| end.to_string());
         Ok((all.into_iter().skip(skip).take(limit).collect(), next))
     }
 }

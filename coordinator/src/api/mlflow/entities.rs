@@ -1,6 +1,7 @@
 //! Parts that MLflow's entities have in common, as JSON.
 
 use super::error::Failure;
+use coordinator_tracking::MAX_NAME_BYTES;
 use coordinator_tracking::search::{Filter, Grammar, Order};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -9,6 +10,8 @@ use std::collections::BTreeMap;
 pub const LONGEST_PARAM: usize = 6_000;
 /// See [`LONGEST_PARAM`].
 pub const LONGEST_TAG: usize = 8_000;
+/// Databases limit the terms of `ORDER BY`.
+const MAX_ORDER_FIELDS: usize = 100;
 
 /// A list of keys and values.
 pub fn pairs<'a>(all: impl IntoIterator<Item = (&'a String, &'a String)>) -> Value {
@@ -66,12 +69,12 @@ pub fn check_key(key: &str) -> Result<(), Failure> {
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-. :/".contains(letter);
     let is_path =
         !key.starts_with('/') && !key.split('/').any(|part| part.is_empty() || part == "..");
-    if !key.is_empty() && key.chars().all(is_plain) && is_path {
+    if (1..=MAX_NAME_BYTES).contains(&key.len()) && key.chars().all(is_plain) && is_path {
         return Ok(());
     }
     let shown: String = key.chars().take(80).collect();
     Err(Failure::invalid(format!(
-        "name {shown:?} is not valid; allowed are letters, digits, _ - . : and spaces, with single / between parts"
+        "name {shown:?} is not valid; allowed are up to {MAX_NAME_BYTES} bytes of letters, digits, _ - . : and spaces, with single / between parts"
     )))
 }
 
@@ -81,6 +84,12 @@ pub fn searched(
     order_by: &[String],
     grammar: &Grammar,
 ) -> Result<(Filter, Vec<Order>), Failure> {
+    if order_by.len() > MAX_ORDER_FIELDS {
+        let given = order_by.len();
+        return Err(Failure::invalid(format!(
+            "order_by has {given} fields; allowed are {MAX_ORDER_FIELDS}"
+        )));
+    }
     let filter = Filter::parse(filter.unwrap_or_default(), grammar).map_err(Failure::invalid)?;
     let order = order_by.iter().map(|text| Order::parse(text, grammar));
     let order = order.collect::<Result<_, _>>().map_err(Failure::invalid)?;

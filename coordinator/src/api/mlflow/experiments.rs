@@ -6,10 +6,12 @@ use super::entities::{Tags, answer, ms, pairs, searched};
 use super::error::Failure;
 use crate::api::App;
 use crate::api::auth::{Call, Identity};
+use crate::api::changes::{Details, Resource};
 use axum::Json;
 use coordinator_core::model::Role;
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Stage, compare};
 use coordinator_tracking::{Document, Edits, TrackingError, Which};
+use futures::TryFutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -37,6 +39,9 @@ const GRAMMAR: Grammar = Grammar {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Content {
     name: String,
+    /// The user who created it. Earlier releases recorded none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner: Option<String>,
     /// Where its files are, if somebody keeps them elsewhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     location: Option<String>,
@@ -79,6 +84,7 @@ impl Experiment {
             created_us: 0,
             content: Content {
                 name: DEFAULT_NAME.to_owned(),
+                owner: None,
                 location: None,
                 tags: Tags::new(),
                 changed_us: 0,
@@ -190,7 +196,7 @@ pub struct New {
 
 /// POST experiments/create.
 pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
-    let Call { app, identity } = call;
+    let Call { app, identity } = &call;
     identity.require(Role::Member)?;
     check_name(&new.name)?;
     let location = new
@@ -205,7 +211,8 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
         ));
     }
     let content = Content {
-        name: new.name,
+        name: new.name.clone(),
+        owner: Some(identity.user.to_string()),
         location,
         tags: map(new.tags),
         changed_us: crate::now_us(),
@@ -220,8 +227,11 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
     };
     let id = app
         .tracking
-        .change_documents(KIND, Which::Of(&tenant), create);
-    Ok(answer(json!({ "experiment_id": id.await? })))
+        .change_documents(KIND, Which::Of(&tenant), create)
+        .await?;
+    call.audit("experiment.create", &subject(&id), &[("name", &new.name)])
+        .await?;
+    Ok(answer(json!({ "experiment_id": id })))
 }
 
 fn check_name(name: &str) -> Result<(), Failure> {
@@ -343,16 +353,41 @@ pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failu
     ))
 }
 
-/// Changes an experiment that is there.
+/// An experiment as the audit log names it.
+pub fn subject(id: &str) -> String {
+    format!("experiment-{id}")
+}
+
+/// An experiment that the caller may rename, delete or restore.
+async fn find_own(call: &Call, id: &str) -> Result<Experiment, Failure> {
+    let known = find(&call.app, &call.identity, id).await?;
+    let resource = match &known.content.owner {
+        Some(owner) => Resource::new("", owner, &known.tenant),
+        None => match call.app.tracking.first_runs_of(id, true).await?.first() {
+            Some(first) => call.run_resource(first),
+            None => Resource::new("", "", &known.tenant),
+        },
+    };
+    call.require_owner(&Resource {
+        name: format!("experiment {:?}", known.content.name),
+        tenant: known.tenant.clone(),
+        ..resource
+    })?;
+    Ok(known)
+}
+
+/// Changes an experiment, and audits that.
 async fn change(
     call: &Call,
-    id: &str,
+    known: Experiment,
+    (action, details): (&str, Details<'_>),
     change: impl FnOnce(&mut Content, &[Document]) -> Result<(), TrackingError> + Send + 'static,
 ) -> Result<(), Failure> {
     let Call { app, identity } = call;
     identity.require(Role::Member)?;
-    let known = find(app, identity, id).await?;
-    let (document, tenant) = (document_id(id, identity), known.tenant.clone());
+    let (document, tenant) = (document_id(&known.id, identity), known.tenant.clone());
+    let (subject, name) = (subject(&known.id), known.content.name.clone());
+    let details = [&[("name", name.as_str())], details].concat();
     let store = move |found: Vec<Document>, _| {
         let stored = found.iter().find(|one| one.id == document);
         let mut content = match stored {
@@ -366,10 +401,11 @@ async fn change(
             (),
         ))
     };
-    app.tracking
-        .change_documents(KIND, Which::Of(&tenant), store)
-        .await?;
-    Ok(())
+    let stored = app
+        .tracking
+        .change_documents(KIND, Which::Of(&tenant), store);
+    call.audited(action, &subject, &details, stored.err_into())
+        .await
 }
 
 fn refuse_default(id: &str, what: &str) -> Result<(), Failure> {
@@ -392,14 +428,20 @@ pub struct Rename {
 pub async fn rename(Ask(call, new): Ask<Rename>) -> Result<Json<Value>, Failure> {
     refuse_default(&new.experiment_id, "renamed")?;
     check_name(&new.new_name)?;
-    let name = new.new_name;
-    change(&call, &new.experiment_id, move |content, all| {
-        if content.name != name {
-            refuse_taken(all, &name)?;
-        }
-        content.name = name;
-        Ok(())
-    })
+    let known = find_own(&call, &new.experiment_id).await?;
+    let name = new.new_name.clone();
+    change(
+        &call,
+        known,
+        ("experiment.rename", &[("to", &new.new_name)]),
+        move |content, all| {
+            if content.name != name {
+                refuse_taken(all, &name)?;
+            }
+            content.name = name;
+            Ok(())
+        },
+    )
     .await?;
     Ok(answer(json!({})))
 }
@@ -408,11 +450,23 @@ pub async fn rename(Ask(call, new): Ask<Rename>) -> Result<Json<Value>, Failure>
 pub async fn delete(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
     let id = wanted.experiment_id;
     refuse_default(&id, "deleted")?;
-    let at_us = crate::now_us();
-    change(&call, &id, move |content, _| {
-        content.deleted_us.get_or_insert(at_us);
-        Ok(())
-    })
+    let known = find_own(&call, &id).await?;
+    for run in call.app.tracking.first_runs_of(&id, false).await? {
+        call.require_owner(&Resource {
+            name: format!("a run of experiment {:?}", known.content.name),
+            ..call.run_resource(&run)
+        })?;
+    }
+    let at_us = known.content.deleted_us.unwrap_or_else(crate::now_us);
+    change(
+        &call,
+        known,
+        ("experiment.delete", &[]),
+        move |content, _| {
+            content.deleted_us.get_or_insert(at_us);
+            Ok(())
+        },
+    )
     .await?;
     call.app.tracking.delete_runs_of(&id, at_us, true).await?;
     Ok(answer(json!({})))
@@ -421,11 +475,16 @@ pub async fn delete(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure
 /// POST experiments/restore.
 pub async fn restore(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
     let id = wanted.experiment_id;
-    let known = find(&call.app, &call.identity, &id).await?;
-    change(&call, &id, |content, _| {
-        content.deleted_us = None;
-        Ok(())
-    })
+    let known = find_own(&call, &id).await?;
+    change(
+        &call,
+        known.clone(),
+        ("experiment.restore", &[]),
+        |content, _| {
+            content.deleted_us = None;
+            Ok(())
+        },
+    )
     .await?;
     if let Some(deleted_us) = known.content.deleted_us {
         call.app
@@ -444,24 +503,36 @@ pub struct SetTag {
     tag: Pair,
 }
 
-/// POST experiments/set-experiment-tag.
+/// POST experiments/set-experiment-tag. Any member may: a team's shared script sets the tags on every run.
 pub async fn set_tag(Ask(call, new): Ask<SetTag>) -> Result<Json<Value>, Failure> {
-    let Pair { key, value } = new.tag;
-    change(&call, &new.experiment_id, |content, _| {
-        content.tags.insert(key, value);
-        Ok(())
-    })
+    let known = find(&call.app, &call.identity, &new.experiment_id).await?;
+    let Pair { key, value } = new.tag.clone();
+    change(
+        &call,
+        known,
+        ("experiment.tag", &[("key", &new.tag.key)]),
+        |content, _| {
+            content.tags.insert(key, value);
+            Ok(())
+        },
+    )
     .await?;
     Ok(answer(json!({})))
 }
 
 /// POST experiments/delete-experiment-tag.
 pub async fn delete_tag(Ask(call, old): Ask<SetTag>) -> Result<Json<Value>, Failure> {
-    let key = old.tag.key;
-    change(&call, &old.experiment_id, move |content, _| {
-        let missing = || TrackingError::Missing(format!("the experiment has no tag {key:?}"));
-        content.tags.remove(&key).map(drop).ok_or_else(missing)
-    })
+    let known = find(&call.app, &call.identity, &old.experiment_id).await?;
+    let key = old.tag.key.clone();
+    change(
+        &call,
+        known,
+        ("experiment.untag", &[("key", &old.tag.key)]),
+        move |content, _| {
+            let missing = || TrackingError::Missing(format!("the experiment has no tag {key:?}"));
+            content.tags.remove(&key).map(drop).ok_or_else(missing)
+        },
+    )
     .await?;
     Ok(answer(json!({})))
 }

@@ -3,14 +3,14 @@
 use super::ask::Ask;
 use super::entities::{answer, without_nothing};
 use super::error::Failure;
-use super::runs::{ById, find_own};
+use super::runs::{ById, find_for_logging};
 use crate::api::App;
 use crate::api::auth::Call;
 use axum::Json;
 use coordinator_tracking::{Document, Edits, Which};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 /// The search for runs reads it, too.
 const KIND: &str = "inputs";
@@ -40,7 +40,7 @@ async fn note(
     run: &ById,
     new: Vec<(&'static str, Vec<Value>)>,
 ) -> Result<Json<Value>, Failure> {
-    let run = find_own(call, run.id()?).await?.run;
+    let run = find_for_logging(call, run.id()?).await?.run;
     let id = run.clone();
     let add = move |found: Vec<Document>, _| {
         let stored = found.into_iter().next().map(|one| one.body);
@@ -51,11 +51,8 @@ async fn note(
         for (name, new) in new {
             let list = lists.entry(name).or_insert_with(|| json!([]));
             let Value::Array(list) = list else { continue };
-            for one in new {
-                if !list.iter().any(|known| identity(known) == identity(&one)) {
-                    list.push(one);
-                }
-            }
+            let mut known: HashSet<String> = list.iter().map(identity).collect();
+            list.extend(new.into_iter().filter(|one| known.insert(identity(one))));
         }
         Ok((Edits::default().put(&id, "", &lists)?, ()))
     };
@@ -66,9 +63,9 @@ async fn note(
     Ok(answer(json!({})))
 }
 
-fn identity(input: &Value) -> [&Value; 3] {
+fn identity(input: &Value) -> String {
     let dataset = &input["dataset"];
-    [&dataset["name"], &dataset["digest"], &input["model_id"]]
+    json!([dataset["name"], dataset["digest"], input["model_id"]]).to_string()
 }
 
 /// What a run has used.

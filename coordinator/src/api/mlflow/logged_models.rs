@@ -8,16 +8,22 @@ use super::experiments;
 use super::logging::Metric;
 use super::places::{Owner, beneath, check_inner};
 use crate::api::auth::Call;
+use crate::api::changes::Resource;
 use crate::secrets::random_hex;
 use axum::Json;
 use coordinator_core::model::Role;
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Order, compare};
 use coordinator_tracking::{Document, Edits, TrackingError, Which};
+use futures::TryFutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const KIND: &str = "logged-model";
+/// What the id of a logged model starts with.
+pub const ID_PREFIX: &str = "m-";
+/// The tag that MLflow's client sets when it registers a logged model, which may be a colleague's.
+const VERSIONS_TAG: &str = "mlflow.modelVersions";
 const PAGE: usize = 100;
 const LARGEST_PAGE: usize = 1_000;
 
@@ -106,6 +112,11 @@ impl LoggedModel {
         })
     }
 
+    /// Its owner.
+    pub fn resource(&self) -> Resource {
+        Resource::new(&self.id, &self.content.user, &self.content.tenant)
+    }
+
     /// The run that has saved it.
     pub fn run(&self) -> Option<&str> {
         self.content.run.as_deref()
@@ -185,18 +196,18 @@ pub async fn find(call: &Call, id: &str) -> Result<LoggedModel, Failure> {
     found.ok_or_else(|| Failure::unknown("logged model", id))
 }
 
-/// A logged model that the caller may change: one of their tenant.
-pub async fn find_own(call: &Call, id: &str) -> Result<LoggedModel, Failure> {
+/// The owner of a logged model that the caller may see.
+async fn resource(call: &Call, id: &str) -> Result<Resource, Failure> {
     call.identity.require(Role::Member)?;
-    find(call, id).await
+    Ok(find(call, id).await?.resource())
 }
 
+/// Stores a change that the caller has authorised.
 async fn change(
     call: &Call,
     id: &str,
     change: impl FnOnce(&mut Content) -> Result<(), TrackingError> + Send + 'static,
 ) -> Result<LoggedModel, Failure> {
-    find_own(call, id).await?;
     let store = |found: Vec<Document>, _| {
         let gone = || TrackingError::Missing("the logged model was deleted".to_owned());
         let document = found.into_iter().next().ok_or_else(gone)?;
@@ -239,7 +250,7 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
     identity.require(Role::Member)?;
     let experiment = experiments::find(app, identity, &new.experiment_id).await?;
     experiment.require_active()?;
-    let id = format!("m-{}", random_hex::<16>()?);
+    let id = format!("{ID_PREFIX}{}", random_hex::<16>()?);
     let location = experiment.location();
     let content = Content {
         tenant: identity.tenant.to_string(),
@@ -295,6 +306,8 @@ pub async fn finalize(Ask(call, new): Ask<Finalize>) -> Result<Json<Value>, Fail
             new.status
         )));
     }
+    call.authorize_logging(&resource(&call, &new.model_id).await?)
+        .await?;
     let change = change(&call, &new.model_id, |content| {
         content.status = new.status;
         Ok(())
@@ -304,13 +317,21 @@ pub async fn finalize(Ask(call, new): Ask<Finalize>) -> Result<Json<Value>, Fail
 
 /// DELETE logged-models/ID.
 pub async fn delete(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
-    let id = find_own(&call, &wanted.model_id).await?.id;
+    let id = wanted.model_id;
+    call.require_owner(&resource(&call, &id).await?)?;
     let document = id.clone();
     let remove = move |_, _| Ok((Edits::default().remove(document), ()));
-    call.app
+    let removed = call
+        .app
         .tracking
-        .change_documents(KIND, Which::One(&id), remove)
-        .await?;
+        .change_documents(KIND, Which::One(&id), remove);
+    call.audited(
+        "logged-model.delete",
+        &id,
+        &[],
+        removed.err_into::<Failure>(),
+    )
+    .await?;
     forget_all(&call.app, &Owner::Model(id)).await?;
     Ok(answer(json!({})))
 }
@@ -327,6 +348,14 @@ pub struct Pairs {
 
 /// PATCH logged-models/ID/tags.
 pub async fn set_tags(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure> {
+    let model = resource(&call, &new.model_id).await?;
+    match new.tags.as_slice() {
+        [tag] if tag.key == VERSIONS_TAG && !call.owns(&model) => {
+            call.audit("logged-model.tag", &model.name, &[("key", VERSIONS_TAG)])
+                .await?;
+        }
+        _ => call.authorize_logging(&model).await?,
+    }
     let change = change(&call, &new.model_id, |content| {
         content.tags.extend(map(new.tags));
         Ok(())
@@ -336,6 +365,8 @@ pub async fn set_tags(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure
 
 /// POST logged-models/ID/params.
 pub async fn log_params(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure> {
+    call.authorize_logging(&resource(&call, &new.model_id).await?)
+        .await?;
     let change = change(&call, &new.model_id, |content| {
         content.params.extend(map(new.params));
         Ok(())
@@ -353,12 +384,19 @@ pub struct OldTag {
 
 /// DELETE logged-models/ID/tags/KEY.
 pub async fn delete_tag(Ask(call, old): Ask<OldTag>) -> Result<Json<Value>, Failure> {
-    let key = old.tag_key;
+    call.require_owner(&resource(&call, &old.model_id).await?)?;
+    let key = old.tag_key.clone();
     let change = change(&call, &old.model_id, move |content| {
         let missing = || TrackingError::Missing(format!("the logged model has no tag {key:?}"));
         content.tags.remove(&key).map(drop).ok_or_else(missing)
     });
-    change.await?;
+    call.audited(
+        "logged-model.untag",
+        &old.model_id,
+        &[("key", &old.tag_key)],
+        change,
+    )
+    .await?;
     Ok(answer(json!({})))
 }
 
@@ -393,7 +431,7 @@ pub async fn measure(call: &Call, run: &str, metrics: Vec<Metric>) -> Result<(),
         let measured = Measured {
             key: metric.key,
             bits: metric.value.0.to_bits(),
-            at_ms: metric.timestamp.0,
+            at_ms: ms(metric.timestamp.us) as i64,
             step: metric.step.0,
             run: run.to_owned(),
             dataset: name.map(|name| (name, metric.dataset_digest.unwrap_or_default())),
@@ -411,6 +449,8 @@ pub async fn measure(call: &Call, run: &str, metrics: Vec<Metric>) -> Result<(),
             }
             Ok(())
         };
+        // Members evaluate each other's models. A run replaces only its own metrics.
+        find(call, &model).await?;
         change(call, &model, add).await?;
     }
     Ok(())

@@ -1,13 +1,14 @@
 //! Metrics, parameters and tags that MLflow's clients log. A call is stored whole or not at all, and may be repeated.
 
-use super::ask::{Ask, Pair, Real, Whole};
+use super::ask::{Ask, Pair, Real, Time, Whole};
 use super::entities::{LONGEST_PARAM, LONGEST_TAG, answer, check_key, cut};
 use super::error::Failure;
 use super::logged_models;
-use super::runs::{ById, find_own, log_in_own};
+use super::runs::{ById, find_for_logging, find_own, log_in_own};
 use crate::api::auth::Call;
 use axum::Json;
 use coordinator_tracking::{Batch, Point};
+use futures::TryFutureExt as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -22,8 +23,8 @@ pub struct Metric {
     pub key: String,
     /// Value.
     pub value: Real,
-    /// When it was measured, in milliseconds.
-    pub timestamp: Whole,
+    /// When it was measured.
+    pub timestamp: Time,
     /// Step at which it was measured.
     #[serde(default)]
     pub step: Whole,
@@ -39,7 +40,7 @@ impl Metric {
     fn point(&self) -> Point {
         Point {
             step: self.step.0,
-            time_us: self.timestamp.0.max(0) as u64 * 1000,
+            time_us: self.timestamp.us,
             value: self.value.0,
         }
     }
@@ -87,19 +88,19 @@ async fn log(
         check_key(key)?;
     }
     let run = run.id()?;
-    let cut = |pairs: Vec<Pair>, longest| {
-        let pairs = pairs.into_iter();
+    let cut = |pairs: &[Pair], longest| {
+        let pairs = pairs.iter();
         pairs
-            .map(|pair| (pair.key, cut(pair.value, longest)))
+            .map(|pair| (pair.key.clone(), cut(pair.value.clone(), longest)))
             .collect()
     };
-    let batch = Batch {
+    let batch = || Batch {
         metrics: metrics
             .iter()
             .map(|one| (one.key.clone(), one.point()))
             .collect(),
-        params: cut(params, LONGEST_PARAM),
-        tags: cut(tags, LONGEST_TAG),
+        params: cut(&params, LONGEST_PARAM),
+        tags: cut(&tags, LONGEST_TAG),
     };
     log_in_own(call, run, batch).await?;
     logged_models::measure(call, run, metrics).await?;
@@ -142,7 +143,14 @@ pub async fn set_tag(Ask(call, new): Ask<LogPair>) -> Result<Json<Value>, Failur
 /// POST runs/delete-tag.
 pub async fn delete_tag(Ask(call, old): Ask<LogPair>) -> Result<Json<Value>, Failure> {
     let run = find_own(&call, old.run.id()?).await?.run;
-    call.app.tracking.remove_tag(&run, &old.pair.key).await?;
+    let key = &old.pair.key;
+    let remove = call
+        .app
+        .tracking
+        .remove_tag(&run, key)
+        .err_into::<Failure>();
+    call.audited("run.untag", &run, &[("key", key)], remove)
+        .await?;
     Ok(answer(json!({})))
 }
 
@@ -159,7 +167,7 @@ const HISTORY: &str = "mlflow.log-model.history";
 
 /// POST runs/log-model.
 pub async fn model(Ask(call, new): Ask<LogModel>) -> Result<Json<Value>, Failure> {
-    let run = find_own(&call, new.run.id()?).await?.run;
+    let run = find_for_logging(&call, new.run.id()?).await?.run;
     let model: Value = serde_json::from_str(&new.model_json)
         .map_err(|error| Failure::invalid(format!("model_json is no JSON: {error}")))?;
     let known = call.app.tracking.run(&run).await?;

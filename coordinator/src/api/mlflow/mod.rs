@@ -2,8 +2,8 @@
 //! the platform's address in `MLFLOW_TRACKING_URI` and a token in `MLFLOW_TRACKING_TOKEN`.
 //!
 //! Runs are the tracked runs of `/v1/tracking`, and models are those of its registry. What only MLflow knows (experiments,
-//! logged models, traces) is kept in documents beside them. What a request may do is decided as everywhere: a run is
-//! changed by who has begun it, and seen by the tenant. Behaviour that clients rely on is that of MLflow 3.18.
+//! logged models, traces) is kept in documents beside them. Changes are authorised and audited by `api::changes`.
+//! Behaviour that clients rely on is that of MLflow 3.18.
 
 mod artifacts;
 mod ask;
@@ -21,10 +21,11 @@ mod traces;
 mod versions;
 
 use super::{ApiError, App};
-use crate::api::methods::{delete, get, patch, post};
+use crate::api::methods::{get, on};
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, MethodRouter};
 use axum::{Router, middleware};
 use error::Failure;
 
@@ -34,10 +35,13 @@ const VERSION: &str = "3.3.2";
 /// Routes that need a token.
 pub fn router() -> Router<App> {
     Router::new()
-        .nest("/api/{api}/mlflow", service())
-        .nest("/ajax-api/{api}/mlflow", service())
-        .nest("/api/{api}/mlflow-artifacts", artifacts::router())
-        .nest("/ajax-api/{api}/mlflow-artifacts", artifacts::router())
+        .nest("/api/{api}/mlflow", service(tracking_routes()))
+        .nest("/ajax-api/{api}/mlflow", service(tracking_routes()))
+        .nest("/api/{api}/mlflow-artifacts", service(artifact_routes()))
+        .nest(
+            "/ajax-api/{api}/mlflow-artifacts",
+            service(artifact_routes()),
+        )
         .route("/get-artifact", get(artifacts::of_run))
 }
 
@@ -48,14 +52,12 @@ pub fn open() -> Router<App> {
         .route("/health", get(async || "OK"))
 }
 
-fn service() -> Router<App> {
-    Router::new()
-        .merge(of_experiments())
-        .merge(of_runs())
-        .merge(of_logged_models())
-        .merge(of_models())
-        .merge(of_traces())
-        .route("/server-info", get(runs::server_info))
+fn service(routes: Vec<Route>) -> Router<App> {
+    routes
+        .into_iter()
+        .fold(Router::new(), |router, (_, path, handler)| {
+            router.route(path, handler)
+        })
         .fallback(async || Failure::no_endpoint())
         .layer(middleware::from_fn(to_the_end))
 }
@@ -66,118 +68,95 @@ async fn to_the_end(request: Request, next: Next) -> Response {
     answered.unwrap_or_else(|error| ApiError::internal(error.to_string()).into_response())
 }
 
-fn of_experiments() -> Router<App> {
-    let search = experiments::search;
-    Router::new()
-        .route("/experiments/create", post(experiments::create))
-        .route("/experiments/get", get(experiments::show))
-        .route("/experiments/get-by-name", get(experiments::by_name))
-        .route("/experiments/search", get(search).merge(post(search)))
-        .route("/experiments/update", post(experiments::rename))
-        .route("/experiments/delete", post(experiments::delete))
-        .route("/experiments/restore", post(experiments::restore))
-        .route(
-            "/experiments/set-experiment-tag",
-            post(experiments::set_tag),
-        )
-        .route(
-            "/experiments/delete-experiment-tag",
-            post(experiments::delete_tag),
-        )
+/// Method, path and handler. Routes are listed so that tests can check that they cover all of them.
+type Route = (&'static str, &'static str, MethodRouter<App>);
+
+macro_rules! routes {
+    ($($method:ident $path:literal => $handler:path,)*) => {
+        vec![$((stringify!($method), $path, on(MethodFilter::$method, $handler)),)*]
+    };
 }
 
-fn of_runs() -> Router<App> {
-    Router::new()
-        .route("/runs/create", post(runs::create))
-        .route("/runs/get", get(runs::show))
-        .route("/runs/search", post(runs::search))
-        .route("/runs/update", post(runs::update))
-        .route("/runs/delete", post(runs::delete))
-        .route("/runs/restore", post(runs::restore))
-        .route("/runs/log-metric", post(logging::metric))
-        .route("/runs/log-parameter", post(logging::param))
-        .route("/runs/log-batch", post(logging::batch))
-        .route("/runs/set-tag", post(logging::set_tag))
-        .route("/runs/delete-tag", post(logging::delete_tag))
-        .route("/runs/log-model", post(logging::model))
-        .route("/runs/log-inputs", post(inputs::log_inputs))
-        .route("/runs/outputs", post(inputs::log_outputs))
-        .route("/metrics/get-history", get(runs::history))
-        .route("/artifacts/list", get(artifacts::list_of_run))
+/// Routes below `mlflow-artifacts`.
+pub fn artifact_routes() -> Vec<Route> {
+    routes! {
+        GET "/artifacts" => artifacts::list,
+        GET "/artifacts/{*path}" => artifacts::read,
+        PUT "/artifacts/{*path}" => artifacts::write,
+        DELETE "/artifacts/{*path}" => artifacts::remove,
+    }
 }
 
-fn of_logged_models() -> Router<App> {
-    use logged_models as models;
-    let one = get(models::show)
-        .merge(patch(models::finalize))
-        .merge(delete(models::delete));
-    Router::new()
-        .route("/logged-models", post(models::create))
-        .route("/logged-models/search", post(models::search))
-        .route("/logged-models/{model_id}", one)
-        .route("/logged-models/{model_id}/params", post(models::log_params))
-        .route("/logged-models/{model_id}/tags", patch(models::set_tags))
-        .route(
-            "/logged-models/{model_id}/tags/{tag_key}",
-            delete(models::delete_tag),
-        )
-        .route(
-            "/logged-models/{model_id}/artifacts/directories",
-            get(models::list_files),
-        )
-}
-
-fn of_models() -> Router<App> {
-    let latest = versions::latest;
-    let alias = get(versions::by_alias)
-        .merge(post(registry::set_alias))
-        .merge(delete(registry::delete_alias));
-    Router::new()
-        .route("/registered-models/create", post(registry::create))
-        .route("/registered-models/get", get(registry::show))
-        .route("/registered-models/search", get(registry::search))
-        .route("/registered-models/update", patch(registry::update))
-        .route("/registered-models/rename", post(registry::rename))
-        .route("/registered-models/delete", delete(registry::delete))
-        .route("/registered-models/set-tag", post(registry::set_tag))
-        .route(
-            "/registered-models/delete-tag",
-            delete(registry::delete_tag),
-        )
-        .route("/registered-models/alias", alias)
-        .route(
-            "/registered-models/get-latest-versions",
-            get(latest).merge(post(latest)),
-        )
-        .route("/model-versions/create", post(versions::create))
-        .route("/model-versions/get", get(versions::show))
-        .route("/model-versions/search", get(versions::search))
-        .route("/model-versions/update", patch(versions::update))
-        .route(
-            "/model-versions/transition-stage",
-            post(versions::transition),
-        )
-        .route("/model-versions/delete", delete(versions::delete))
-        .route(
-            "/model-versions/get-download-uri",
-            get(versions::download_uri),
-        )
-        .route("/model-versions/set-tag", post(versions::set_tag))
-        .route("/model-versions/delete-tag", delete(versions::delete_tag))
-}
-
-fn of_traces() -> Router<App> {
-    let assessment = patch(traces::change_assessment).merge(delete(traces::delete_assessment));
-    Router::new()
-        .route("/traces", post(traces::start))
-        .route("/traces/search", post(traces::search))
-        .route("/traces/batchGetInfos", post(traces::several))
-        .route("/traces/delete-traces", post(traces::delete))
-        .route("/traces/{trace_id}", get(traces::show))
-        .route(
-            "/traces/{trace_id}/tags",
-            patch(traces::set_tag).merge(delete(traces::delete_tag)),
-        )
-        .route("/traces/{trace_id}/assessments", post(traces::assess))
-        .route("/traces/{trace_id}/assessments/{assessment_id}", assessment)
+/// Routes below `mlflow`.
+pub fn tracking_routes() -> Vec<Route> {
+    routes! {
+        GET "/server-info" => runs::server_info,
+        POST "/experiments/create" => experiments::create,
+        GET "/experiments/get" => experiments::show,
+        GET "/experiments/get-by-name" => experiments::by_name,
+        GET "/experiments/search" => experiments::search,
+        POST "/experiments/search" => experiments::search,
+        POST "/experiments/update" => experiments::rename,
+        POST "/experiments/delete" => experiments::delete,
+        POST "/experiments/restore" => experiments::restore,
+        POST "/experiments/set-experiment-tag" => experiments::set_tag,
+        POST "/experiments/delete-experiment-tag" => experiments::delete_tag,
+        POST "/runs/create" => runs::create,
+        GET "/runs/get" => runs::show,
+        POST "/runs/search" => runs::search,
+        POST "/runs/update" => runs::update,
+        POST "/runs/delete" => runs::delete,
+        POST "/runs/restore" => runs::restore,
+        POST "/runs/log-metric" => logging::metric,
+        POST "/runs/log-parameter" => logging::param,
+        POST "/runs/log-batch" => logging::batch,
+        POST "/runs/set-tag" => logging::set_tag,
+        POST "/runs/delete-tag" => logging::delete_tag,
+        POST "/runs/log-model" => logging::model,
+        POST "/runs/log-inputs" => inputs::log_inputs,
+        POST "/runs/outputs" => inputs::log_outputs,
+        GET "/metrics/get-history" => runs::history,
+        GET "/artifacts/list" => artifacts::list_of_run,
+        POST "/logged-models" => logged_models::create,
+        POST "/logged-models/search" => logged_models::search,
+        GET "/logged-models/{model_id}" => logged_models::show,
+        PATCH "/logged-models/{model_id}" => logged_models::finalize,
+        DELETE "/logged-models/{model_id}" => logged_models::delete,
+        POST "/logged-models/{model_id}/params" => logged_models::log_params,
+        PATCH "/logged-models/{model_id}/tags" => logged_models::set_tags,
+        DELETE "/logged-models/{model_id}/tags/{tag_key}" => logged_models::delete_tag,
+        GET "/logged-models/{model_id}/artifacts/directories" => logged_models::list_files,
+        POST "/registered-models/create" => registry::create,
+        GET "/registered-models/get" => registry::show,
+        GET "/registered-models/search" => registry::search,
+        PATCH "/registered-models/update" => registry::update,
+        POST "/registered-models/rename" => registry::rename,
+        DELETE "/registered-models/delete" => registry::delete,
+        POST "/registered-models/set-tag" => registry::set_tag,
+        DELETE "/registered-models/delete-tag" => registry::delete_tag,
+        GET "/registered-models/alias" => versions::by_alias,
+        POST "/registered-models/alias" => registry::set_alias,
+        DELETE "/registered-models/alias" => registry::delete_alias,
+        GET "/registered-models/get-latest-versions" => versions::latest,
+        POST "/registered-models/get-latest-versions" => versions::latest,
+        POST "/model-versions/create" => versions::create,
+        GET "/model-versions/get" => versions::show,
+        GET "/model-versions/search" => versions::search,
+        PATCH "/model-versions/update" => versions::update,
+        POST "/model-versions/transition-stage" => versions::transition,
+        DELETE "/model-versions/delete" => versions::delete,
+        GET "/model-versions/get-download-uri" => versions::download_uri,
+        POST "/model-versions/set-tag" => versions::set_tag,
+        DELETE "/model-versions/delete-tag" => versions::delete_tag,
+        POST "/traces" => traces::start,
+        POST "/traces/search" => traces::search,
+        POST "/traces/batchGetInfos" => traces::several,
+        POST "/traces/delete-traces" => traces::delete,
+        GET "/traces/{trace_id}" => traces::show,
+        PATCH "/traces/{trace_id}/tags" => traces::set_tag,
+        DELETE "/traces/{trace_id}/tags" => traces::delete_tag,
+        POST "/traces/{trace_id}/assessments" => traces::assess,
+        PATCH "/traces/{trace_id}/assessments/{assessment_id}" => traces::change_assessment,
+        DELETE "/traces/{trace_id}/assessments/{assessment_id}" => traces::delete_assessment,
+    }
 }

@@ -7,10 +7,12 @@ use super::error::Failure;
 use super::versions::{self, Version};
 use crate::api::App;
 use crate::api::auth::Call;
+use crate::api::changes::{Details, Resource};
 use axum::Json;
 use coordinator_core::model::Role;
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, compare};
 use coordinator_tracking::{Document, Edits, RegisteredModel, TrackingError, Which};
+use futures::TryFutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
@@ -38,6 +40,9 @@ const GRAMMAR: Grammar = Grammar {
 /// What is kept beside a model.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Content {
+    /// The user who owns it. Absent: whoever registered its first version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     #[serde(default)]
     description: String,
     #[serde(default)]
@@ -58,6 +63,8 @@ pub struct Content {
 pub struct Model {
     /// Name.
     pub name: String,
+    /// The tenant that it belongs to.
+    pub tenant: String,
     /// What is kept beside it.
     pub content: Content,
     /// Oldest first.
@@ -65,6 +72,20 @@ pub struct Model {
 }
 
 impl Model {
+    /// Its owner.
+    pub async fn resource(&self, call: &Call) -> Result<Resource, Failure> {
+        let user = match (&self.content.owner, self.versions.first()) {
+            (Some(owner), _) => owner.clone(),
+            (None, Some(first)) => first.resource(call, self).await?.user,
+            (None, None) => String::new(),
+        };
+        Ok(Resource::new(
+            format!("model {:?}", self.name),
+            &user,
+            &self.tenant,
+        ))
+    }
+
     /// Versions that are the last of their stage.
     pub fn latest(&self) -> Vec<&Version> {
         let mut latest: BTreeMap<&str, &Version> = BTreeMap::new();
@@ -122,7 +143,7 @@ fn content(document: Option<Document>) -> Result<Content, TrackingError> {
 }
 
 /// The tenant of a model that the caller may see.
-async fn owner(call: &Call, name: &str) -> Result<String, Failure> {
+async fn tenant_of(call: &Call, name: &str) -> Result<String, Failure> {
     let owner = call.app.tracking.model_owner(name).await?;
     let may_see = |owner: &String| call.identity.may_see_named(owner);
     owner
@@ -130,20 +151,32 @@ async fn owner(call: &Call, name: &str) -> Result<String, Failure> {
         .ok_or_else(|| Failure::unknown("registered model", name))
 }
 
-/// The same of a model that the caller may change, and its versions with it.
-pub async fn own(call: &Call, name: &str) -> Result<String, Failure> {
-    call.identity.require(Role::Member)?;
-    owner(call, name).await
+/// A model that the caller may change.
+pub async fn find_own(call: &Call, name: &str) -> Result<Model, Failure> {
+    let model = find(call, name).await?;
+    call.require_owner(&model.resource(call).await?)?;
+    Ok(model)
+}
+
+/// A model that the caller may delete or rename, which affects every version.
+async fn find_removable(call: &Call, name: &str) -> Result<Model, Failure> {
+    let model = find_own(call, name).await?;
+    for version in &model.versions {
+        call.require_owner(&version.resource(call, &model).await?)?;
+    }
+    refuse_deployed(&call.app, name, None)?;
+    Ok(model)
 }
 
 /// A model that the caller may see, with its versions.
 pub async fn find(call: &Call, name: &str) -> Result<Model, Failure> {
     let tracking = &call.app.tracking;
-    owner(call, name).await?;
+    let tenant = tenant_of(call, name).await?;
     let kept = tracking.documents(KIND, Which::One(name)).await?;
     let known = tracking.model(name).await?;
     Ok(Model {
         name: name.to_owned(),
+        tenant,
         content: content(kept.into_iter().next())?,
         versions: versions::of_model(&call.app, name, known).await?,
     })
@@ -162,8 +195,9 @@ pub async fn all(call: &Call) -> Result<Vec<Model>, Failure> {
     let mut known: HashMap<String, RegisteredModel> =
         known.map(|model| (model.name.clone(), model)).collect();
     let mut models = Vec::with_capacity(names.len());
-    for (name, _) in names {
+    for (name, tenant) in names {
         models.push(Model {
+            tenant,
             content: content(kept.remove(&name))?,
             versions: versions::of_model(&call.app, &name, known.remove(&name)).await?,
             name,
@@ -172,19 +206,31 @@ pub async fn all(call: &Call) -> Result<Vec<Model>, Failure> {
     Ok(models)
 }
 
-/// Changes what is kept beside a model.
-pub async fn change<T: Send + 'static>(
+/// Changes a model that the caller owns, and audits that.
+async fn edit(
     call: &Call,
     name: &str,
-    change: impl FnOnce(&mut Content) -> Result<T, TrackingError> + Send + 'static,
-) -> Result<T, Failure> {
-    let tenant = own(call, name).await?;
+    (action, details): (&str, Details<'_>),
+    change: impl FnOnce(&mut Content) + Send + 'static,
+) -> Result<(), Failure> {
+    find_own(call, name).await?;
+    call.audited(action, name, details, store(call, name, change))
+        .await
+}
+
+/// Stores a change that the caller has authorised.
+pub async fn store(
+    call: &Call,
+    name: &str,
+    change: impl FnOnce(&mut Content) + Send + 'static,
+) -> Result<(), Failure> {
+    let tenant = tenant_of(call, name).await?;
     let id = name.to_owned();
     let store = move |found: Vec<Document>, _| {
         let mut content = content(found.into_iter().next())?;
-        let answer = change(&mut content)?;
+        change(&mut content);
         content.changed_us = crate::now_us();
-        Ok((Edits::default().put(id, tenant, &content)?, answer))
+        Ok((Edits::default().put(id, tenant, &content)?, ()))
     };
     Ok(call
         .app
@@ -242,16 +288,18 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
     check_name(&new.name)?;
     let tenant = call.identity.tenant.as_str();
     call.app.tracking.create_model(&new.name, tenant).await?;
-    change(&call, &new.name, |content| {
+    let owner = Some(call.identity.user.to_string());
+    store(&call, &new.name, |content| {
         *content = Content {
+            owner,
             description: new.description.unwrap_or_default(),
             tags: map(new.tags),
             created_us: crate::now_us(),
             ..Content::default()
         };
-        Ok(())
     })
     .await?;
+    call.audit("model.create", &new.name, &[]).await?;
     shown(&call, &new.name).await
 }
 
@@ -302,9 +350,8 @@ pub struct Update {
 
 /// PATCH registered-models/update.
 pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure> {
-    change(&call, &new.name, |content| {
+    edit(&call, &new.name, ("model.describe", &[]), |content| {
         content.description = new.description;
-        Ok(())
     })
     .await?;
     shown(&call, &new.name).await
@@ -320,20 +367,31 @@ pub struct Rename {
 /// POST registered-models/rename.
 pub async fn rename(Ask(call, new): Ask<Rename>) -> Result<Json<Value>, Failure> {
     check_name(&new.new_name)?;
-    own(&call, &new.name).await?;
-    refuse_deployed(&call.app, &new.name, None)?;
-    call.app
+    find_removable(&call, &new.name).await?;
+    let rename = call
+        .app
         .tracking
         .rename_model(&new.name, &new.new_name)
+        .err_into::<Failure>();
+    call.audited("model.rename", &new.name, &[("to", &new.new_name)], rename)
         .await?;
     shown(&call, &new.new_name).await
 }
 
 /// DELETE registered-models/delete.
 pub async fn delete(Ask(call, old): Ask<ByName>) -> Result<Json<Value>, Failure> {
-    own(&call, &old.name).await?;
-    refuse_deployed(&call.app, &old.name, None)?;
-    call.app.tracking.remove_model(&old.name, None).await?;
+    let count = find_removable(&call, &old.name)
+        .await?
+        .versions
+        .len()
+        .to_string();
+    let remove = call
+        .app
+        .tracking
+        .remove_model(&old.name, None)
+        .err_into::<Failure>();
+    call.audited("model.delete", &old.name, &[("versions", &count)], remove)
+        .await?;
     Ok(answer(json!({})))
 }
 
@@ -347,20 +405,30 @@ pub struct Tag {
 
 /// POST registered-models/set-tag.
 pub async fn set_tag(Ask(call, new): Ask<Tag>) -> Result<Json<Value>, Failure> {
-    change(&call, &new.name, |content| {
-        content.tags.insert(new.tag.key, new.tag.value);
-        Ok(())
-    })
+    let key = new.tag.key.clone();
+    edit(
+        &call,
+        &new.name,
+        ("model.tag", &[("key", &key)]),
+        |content| {
+            content.tags.insert(new.tag.key, new.tag.value);
+        },
+    )
     .await?;
     Ok(answer(json!({})))
 }
 
 /// DELETE registered-models/delete-tag.
 pub async fn delete_tag(Ask(call, old): Ask<Tag>) -> Result<Json<Value>, Failure> {
-    change(&call, &old.name, move |content| {
-        content.tags.remove(&old.tag.key);
-        Ok(())
-    })
+    let key = old.tag.key.clone();
+    edit(
+        &call,
+        &old.name,
+        ("model.untag", &[("key", &key)]),
+        move |content| {
+            content.tags.remove(&old.tag.key);
+        },
+    )
     .await?;
     Ok(answer(json!({})))
 }
@@ -375,7 +443,7 @@ pub struct Alias {
 
 /// POST registered-models/alias. It moves, if another version has it.
 pub async fn set_alias(Ask(call, new): Ask<Alias>) -> Result<Json<Value>, Failure> {
-    let alias = new.alias;
+    let alias = new.alias.clone();
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
     let is_number = |text: &str| {
         text.strip_prefix('v')
@@ -394,21 +462,33 @@ pub async fn set_alias(Ask(call, new): Ask<Alias>) -> Result<Json<Value>, Failur
     let number = new
         .version
         .map_or(0, |Whole(version)| version.max(0) as u64);
-    versions::find(&call, &new.name, number).await?;
-    change(&call, &new.name, move |content| {
-        content.aliases.insert(alias, number);
-        Ok(())
-    })
+    let (model, _) = versions::find(&call, &new.name, number).await?;
+    let from = model.content.aliases.get(&alias).map(u64::to_string);
+    let (from, to) = (from.unwrap_or_default(), number.to_string());
+    let details = [("alias", new.alias.as_str()), ("from", &from), ("to", &to)];
+    edit(
+        &call,
+        &new.name,
+        ("model.alias", &details),
+        move |content| {
+            content.aliases.insert(alias, number);
+        },
+    )
     .await?;
     Ok(answer(json!({})))
 }
 
 /// DELETE registered-models/alias.
 pub async fn delete_alias(Ask(call, old): Ask<Alias>) -> Result<Json<Value>, Failure> {
-    change(&call, &old.name, move |content| {
-        content.aliases.remove(&old.alias);
-        Ok(())
-    })
+    let alias = old.alias.clone();
+    edit(
+        &call,
+        &old.name,
+        ("model.unalias", &[("alias", &alias)]),
+        move |content| {
+            content.aliases.remove(&old.alias);
+        },
+    )
     .await?;
     Ok(answer(json!({})))
 }

@@ -3,14 +3,14 @@
 //! A script that runs on the platform gets the run that it is part of, so that its metrics, its log and its cost are one
 //! run's. Further runs that it begins are nested in that one.
 
-use super::ask::{Ask, Page, Pair, Texts, Whole, map};
+use super::ask::{Ask, Page, Pair, Texts, Time, map};
 use super::entities::{LONGEST_TAG, answer, check_key, cut, ms, number, searched};
 use super::error::Failure;
 use super::experiments::{self, View, shown_id, stored_id};
 use super::{VERSION, inputs};
 use crate::api::App;
 use crate::api::auth::{Call, Identity};
-use crate::api::tracking::{end_of, place_behind, platform_run, read_place, sees};
+use crate::api::tracking::{end_of, place_behind, read_place, sees};
 use crate::secrets::random_hex;
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
@@ -20,6 +20,7 @@ use coordinator_tracking::search::{RUNS_OF_MLFLOW, RunSearch, plain_param};
 use coordinator_tracking::{
     Author, Batch, NewRun, RunChange, RunSummary, TrackedRun, TrackingError, is_tracked_run,
 };
+use futures::TryFutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -70,22 +71,36 @@ pub async fn find(call: &Call, run: &str) -> Result<RunSummary, Failure> {
 pub async fn find_own(call: &Call, run: &str) -> Result<RunSummary, Failure> {
     call.identity.require(Role::Member)?;
     let found = find(call, run).await?;
-    require_own(call, &found)?;
+    call.require_own_run(&found)?;
     Ok(found)
 }
 
-/// Stores a batch in a run that the caller may change.
-pub async fn log_in_own(call: &Call, run: &str, batch: Batch) -> Result<(), Failure> {
+/// A run that the caller may log to.
+pub async fn find_for_logging(call: &Call, run: &str) -> Result<RunSummary, Failure> {
     call.identity.require(Role::Member)?;
-    let (caller, name) = (call.clone(), tracked(run)?.to_owned());
-    let permit = move |found: Option<&RunSummary>| {
-        let found = found.filter(|found| is_seen(&caller, found));
-        require_own(
-            &caller,
-            found.ok_or_else(|| Failure::unknown("run", &name))?,
-        )
+    let found = find(call, run).await?;
+    call.authorize_logging(&call.run_resource(&found)).await?;
+    Ok(found)
+}
+
+/// Stores a batch in a run that the caller may log to.
+pub async fn log_in_own(call: &Call, run: &str, batch: impl Fn() -> Batch) -> Result<(), Failure> {
+    call.identity.require(Role::Member)?;
+    // The owner is recognised inside the write transaction, which saves a read. The error `None` means somebody else.
+    let caller = call.clone();
+    let permit = move |found: Option<&RunSummary>| match found {
+        Some(run) if is_seen(&caller, run) && caller.owns(&caller.run_resource(run)) => Ok(()),
+        _ => Err(None::<TrackingError>),
     };
-    call.app.tracking.log_batch_if(run, batch, permit).await
+    let tracking = &call.app.tracking;
+    match tracking.log_batch_if(tracked(run)?, batch(), permit).await {
+        Ok(()) => Ok(()),
+        Err(Some(error)) => Err(error.into()),
+        Err(None) => {
+            find_for_logging(call, run).await?;
+            Ok(tracking.log_batch(run, batch()).await?)
+        }
+    }
 }
 
 /// Refuses what cannot be the id of a run.
@@ -98,28 +113,6 @@ fn tracked(run: &str) -> Result<&str, Failure> {
 
 fn is_seen(Call { app, identity }: &Call, run: &RunSummary) -> bool {
     app.driver.read(|state| sees(state, identity, run))
-}
-
-/// Refuses a run that is neither the caller's own nor of a tenant that they administer.
-fn require_own(Call { app, identity }: &Call, found: &RunSummary) -> Result<(), Failure> {
-    let run = &found.run;
-    Ok(app.driver.read(|state| {
-        let known = platform_run(run).and_then(|id| state.runs().get(&id));
-        if let Some(known) = known {
-            return identity.require_own(state, &known.into());
-        }
-        let is_own =
-            identity.user.as_str() == found.user && identity.tenant.as_str() == found.tenant;
-        let administers =
-            identity.role.includes(Role::TenantAdmin) && identity.may_see_named(&found.tenant);
-        if is_own || administers {
-            return Ok(());
-        }
-        Err(
-            crate::api::ApiError::forbidden(format!("{run} is {}'s", found.user))
-                .allowed("its owner, or role tenant-admin and above"),
-        )
-    })?)
 }
 
 /// Where the files of a run are.
@@ -276,7 +269,7 @@ pub struct New {
     experiment_id: Option<String>,
     user_id: Option<String>,
     run_name: Option<String>,
-    start_time: Option<Whole>,
+    start_time: Option<Time>,
     #[serde(default)]
     tags: Vec<Pair>,
 }
@@ -311,7 +304,7 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Response, Failure> {
         .get(PARENT)
         .filter(|parent| is_tracked_run(parent))
         .cloned();
-    let started = new.start_time.filter(|Whole(ms)| *ms > 0);
+    let started = new.start_time.filter(|time| time.us > 0);
     let mut context = json!({ "client": "mlflow" });
     if let Some(user) = new.user_id.filter(|user| !user.is_empty()) {
         context["user_id"] = user.into();
@@ -326,7 +319,7 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Response, Failure> {
         parent,
         experiment: stored_id(&experiment.id).to_owned(),
         status: "running".to_owned(),
-        started_us: started.map_or_else(crate::now_us, |Whole(ms)| ms as u64 * 1000),
+        started_us: started.map_or_else(crate::now_us, |time| time.us),
         context,
         tags,
     };
@@ -443,13 +436,13 @@ pub struct Update {
     #[serde(flatten)]
     run: ById,
     status: Option<String>,
-    end_time: Option<Whole>,
+    end_time: Option<Time>,
     run_name: Option<String>,
 }
 
 /// POST runs/update.
 pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure> {
-    let run = find_own(&call, new.run.id()?).await?.run;
+    let run = find_for_logging(&call, new.run.id()?).await?.run;
     let status = match new.status.as_deref() {
         None => None,
         Some("RUNNING") => Some("running"),
@@ -465,7 +458,7 @@ pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure>
     };
     let change = RunChange {
         status: status.map(str::to_owned),
-        ended_us: new.end_time.map(|Whole(ms)| ms.max(0) as u64 * 1000),
+        ended_us: new.end_time.map(|time| time.us),
         name: new.run_name.filter(|name| !name.is_empty()),
         is_deleted: None,
     };
@@ -484,7 +477,14 @@ async fn set_deleted(call: &Call, run: &ById, is_deleted: bool) -> Result<Json<V
         is_deleted: Some(is_deleted),
         ..RunChange::default()
     };
-    call.app.tracking.update_run(&run, change).await?;
+    let action = if is_deleted {
+        "run.delete"
+    } else {
+        "run.restore"
+    };
+    let update = call.app.tracking.update_run(&run, change);
+    call.audited(action, &run, &[], update.err_into::<Failure>())
+        .await?;
     Ok(answer(json!({})))
 }
 

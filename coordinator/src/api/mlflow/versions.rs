@@ -12,8 +12,10 @@ use super::registry::{self, Model, Search, refuse_deployed};
 use super::{logged_models, manifest, runs};
 use crate::api::App;
 use crate::api::auth::Call;
+use crate::api::changes::{Details, Resource};
 use crate::secrets::random_hex;
 use axum::Json;
+use coordinator_core::model::{ModelName, Role};
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, compare};
 use coordinator_tracking::{
     Artifact, Author, Document, Edits, ModelVersion, NewVersion, RegisteredModel, Which,
@@ -46,6 +48,9 @@ const GRAMMAR: Grammar = Grammar {
 /// What is kept beside a version.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Content {
+    /// The user who registered it. Absent: the owner of its run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner: Option<String>,
     #[serde(default)]
     source: String,
     /// The logged model that it is.
@@ -65,12 +70,31 @@ struct Content {
 }
 
 /// A version of a model.
+#[derive(Clone)]
 pub struct Version {
     known: ModelVersion,
     content: Content,
 }
 
 impl Version {
+    /// Its owner.
+    pub async fn resource(&self, call: &Call, model: &Model) -> Result<Resource, Failure> {
+        let user = match &self.content.owner {
+            Some(owner) => owner.clone(),
+            None => {
+                let run = call.app.tracking.summary(&self.known.run).await?;
+                let run = run.map(|run| call.run_resource(&run));
+                let run = run.filter(|run| run.users_tenant == model.tenant);
+                run.map(|run| run.user).unwrap_or_default()
+            }
+        };
+        Ok(Resource::new(
+            subject(&model.name, self.known.version),
+            &user,
+            &model.tenant,
+        ))
+    }
+
     /// When it was registered.
     pub fn created_us(&self) -> u64 {
         self.known.created_us
@@ -150,14 +174,14 @@ pub async fn of_model(
 
 /// A model with one of its versions.
 pub async fn find(call: &Call, name: &str, version: u64) -> Result<(Model, Version), Failure> {
-    let mut model = registry::find(call, name).await?;
+    let model = registry::find(call, name).await?;
     let place = model
         .versions
         .iter()
         .position(|one| one.known.version == version);
     let place = place
         .ok_or_else(|| Failure::missing(format!("model {name:?} has no version {version}")))?;
-    let version = model.versions.remove(place);
+    let version = model.versions[place].clone();
     Ok((model, version))
 }
 
@@ -179,13 +203,34 @@ async fn shown(call: &Call, name: &str, version: u64) -> Result<Json<Value>, Fai
     Ok(answer(json!({ "model_version": version.json(&model) })))
 }
 
-async fn change(
+/// A version as the audit log names it.
+fn subject(name: &str, version: u64) -> String {
+    format!("{name}/v{version}")
+}
+
+/// Changes the description or tags of a version, and audits that. The owner of its model may do so, too.
+async fn edit(
+    call: &Call,
+    wanted: &ByNumber,
+    (action, details): (&str, Details<'_>),
+    change: impl FnOnce(&mut Content) + Send + 'static,
+) -> Result<(), Failure> {
+    let (model, version) = find(call, &wanted.name, wanted.number()).await?;
+    let version = version.resource(call, &model).await?;
+    if call.require_owner(&model.resource(call).await?).is_err() {
+        call.require_owner(&version)?;
+    }
+    let stored = store(call, &wanted.name, wanted.number(), change);
+    call.audited(action, &version.name, details, stored).await
+}
+
+/// Stores a change that the caller has authorised.
+async fn store(
     call: &Call,
     name: &str,
     version: u64,
     change: impl FnOnce(&mut Content) + Send + 'static,
 ) -> Result<(), Failure> {
-    registry::own(call, name).await?;
     let (model, known) = find(call, name, version).await?;
     let id = format!("{name}/{version}");
     let document = id.clone();
@@ -227,7 +272,7 @@ async fn files_at(call: &Call, source: &str) -> Result<(Vec<Artifact>, Option<St
         Place::parse(&format!("0/{run}/artifacts/{path}"))?
     } else if let Some(id) = source
         .strip_prefix("models:/")
-        .filter(|id| id.starts_with("m-"))
+        .filter(|id| id.starts_with(logged_models::ID_PREFIX))
     {
         Some(Place {
             owner: Owner::Model(id.to_owned()),
@@ -262,11 +307,11 @@ async fn files_at(call: &Call, source: &str) -> Result<(Vec<Artifact>, Option<St
     Ok((files.collect(), run))
 }
 
-/// POST model-versions/create.
+/// POST model-versions/create. As with the SDK, every member of the model's tenant may add versions.
 pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
     let Call { app, identity } = &call;
     let name = new.name;
-    registry::own(&call, &name).await?;
+    identity.require(Role::Member)?;
     let above = registry::find(&call, &name).await?.content.last_version;
     let (mut files, made_by) = files_at(&call, &new.source).await?;
     let run = match new.run_id.filter(|run| !run.is_empty()).or(made_by) {
@@ -291,13 +336,14 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
         key: random_hex::<16>()?,
     };
     let number = app.tracking.register(version).await?;
-    registry::change(&call, &name, move |content| {
+    registry::store(&call, &name, move |content| {
         content.last_version = content.last_version.max(number);
-        Ok(())
     })
     .await?;
-    change(&call, &name, number, |content| {
+    let owner = Some(identity.user.to_string());
+    store(&call, &name, number, |content| {
         *content = Content {
+            owner,
             source: new.source,
             model_id: new.model_id.filter(|id| !id.is_empty()),
             run_link: new.run_link.filter(|link| !link.is_empty()),
@@ -307,6 +353,11 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
         };
     })
     .await?;
+    // Versions with a deployable name are audited when the replicated state numbers them.
+    if ModelName::new(&name).is_err() {
+        call.audit("model.register", &subject(&name, number), &[])
+            .await?;
+    }
     shown(&call, &name, number).await
 }
 
@@ -349,7 +400,7 @@ pub struct Update {
 /// PATCH model-versions/update.
 pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure> {
     let (name, number) = (new.wanted.name.clone(), new.wanted.number());
-    change(&call, &name, number, |content| {
+    edit(&call, &new.wanted, ("model.describe", &[]), |content| {
         content.description = new.description
     })
     .await?;
@@ -378,40 +429,62 @@ fn stage_of(text: &str) -> Result<&'static str, Failure> {
         })
 }
 
+async fn set_stage(call: &Call, version: &Version, stage: &'static str) -> Result<(), Failure> {
+    let (name, number) = (&version.known.name, version.known.version);
+    let stored = store(call, name, number, |content| {
+        content.stage = Some(stage.to_owned())
+    });
+    let details = [("from", version.stage()), ("to", stage)];
+    call.audited("model.stage", &subject(name, number), &details, stored)
+        .await
+}
+
 /// POST model-versions/transition-stage.
 pub async fn transition(Ask(call, new): Ask<Transition>) -> Result<Json<Value>, Failure> {
     let (name, number) = (new.wanted.name.clone(), new.wanted.number());
     let stage = stage_of(&new.stage)?;
-    let (model, _) = find(&call, &name, number).await?;
+    let (model, version) = find(&call, &name, number).await?;
+    // Like an alias, a stage decides which version the users of the model load.
+    call.require_owner(&model.resource(&call).await?)?;
     if new.archive_existing_versions {
-        for other in model.versions.iter().filter(|other| other.stage() == stage) {
-            let archive = |content: &mut Content| content.stage = Some("Archived".to_owned());
-            change(&call, &name, other.known.version, archive).await?;
+        for other in &model.versions {
+            if other.stage() == stage && other.known.version != number {
+                set_stage(&call, other, "Archived").await?;
+            }
         }
     }
-    change(&call, &name, number, |content| {
-        content.stage = Some(stage.to_owned())
-    })
-    .await?;
+    set_stage(&call, &version, stage).await?;
     // The model shows when that was.
-    registry::change(&call, &name, |_| Ok(())).await?;
+    registry::store(&call, &name, |_| ()).await?;
     shown(&call, &name, number).await
 }
 
 /// DELETE model-versions/delete. Its aliases go with it, and its number is not used again.
 pub async fn delete(Ask(call, old): Ask<ByNumber>) -> Result<Json<Value>, Failure> {
     let number = old.number();
-    find(&call, &old.name, number).await?;
+    let (model, version) = find(&call, &old.name, number).await?;
+    call.require_owner(&version.resource(&call, &model).await?)?;
+    let of_model = model.resource(&call).await?;
+    let has_alias = model.content.aliases.values().any(|one| *one == number);
+    if has_alias || matches!(version.stage(), "Staging" | "Production") {
+        call.require_owner(&Resource {
+            name: format!("the alias or stage of {}", subject(&old.name, number)),
+            ..of_model.clone()
+        })?;
+    }
     refuse_deployed(&call.app, &old.name, Some(number))?;
-    registry::change(&call, &old.name, move |content| {
-        content.last_version = content.last_version.max(number);
-        content.aliases.retain(|_, version| *version != number);
-        Ok(())
-    })
-    .await?;
-    call.app
-        .tracking
-        .remove_model(&old.name, Some(number))
+    let remove = async {
+        registry::store(&call, &old.name, move |content| {
+            // The model must not pass to the owner of the next version.
+            content.owner = Some(of_model.user);
+            content.last_version = content.last_version.max(number);
+            content.aliases.retain(|_, version| *version != number);
+        })
+        .await?;
+        let removed = call.app.tracking.remove_model(&old.name, Some(number));
+        removed.await.map_err(Failure::from)
+    };
+    call.audited("model.delete", &subject(&old.name, number), &[], remove)
         .await?;
     Ok(answer(json!({})))
 }
@@ -422,7 +495,7 @@ pub async fn download_uri(Ask(call, wanted): Ask<ByNumber>) -> Result<Json<Value
     let source = version.source();
     let id = source
         .strip_prefix("models:/")
-        .filter(|id| id.starts_with("m-"));
+        .filter(|id| id.starts_with(logged_models::ID_PREFIX));
     let uri = match id {
         Some(id) => logged_models::find(&call, id).await?.location().to_owned(),
         None => source,
@@ -441,16 +514,23 @@ pub struct Tag {
 
 /// POST model-versions/set-tag.
 pub async fn set_tag(Ask(call, new): Ask<Tag>) -> Result<Json<Value>, Failure> {
+    let key = new.tag.key.clone();
     let set = |content: &mut Content| drop(content.tags.insert(new.tag.key, new.tag.value));
-    change(&call, &new.wanted.name, new.wanted.number(), set).await?;
+    edit(&call, &new.wanted, ("model.tag", &[("key", &key)]), set).await?;
     Ok(answer(json!({})))
 }
 
 /// DELETE model-versions/delete-tag.
 pub async fn delete_tag(Ask(call, old): Ask<Tag>) -> Result<Json<Value>, Failure> {
-    let key = old.tag.key;
+    let key = old.tag.key.clone();
     let remove = move |content: &mut Content| drop(content.tags.remove(&key));
-    change(&call, &old.wanted.name, old.wanted.number(), remove).await?;
+    edit(
+        &call,
+        &old.wanted,
+        ("model.untag", &[("key", &old.tag.key)]),
+        remove,
+    )
+    .await?;
     Ok(answer(json!({})))
 }
 

@@ -550,6 +550,8 @@ pub fn table(policy: &Value) -> Vec<Line> {
             json!({"private": false}),
             Owner,
         ),
+        ("POST", "/v1/search/runs", "", json!({}), Anyone(Viewer)),
+        ("GET", "/v1/queue", "", none(), Anyone(Viewer)),
         ("GET", "/v1/tracking", "", none(), Anyone(Viewer)),
         ("GET", "/v1/tracking/{run}", "", none(), Tenant(Viewer)),
         (
