@@ -66,8 +66,9 @@ class RecordedRun:
         list of dictionaries.
 
         Without names it has all that the script has logged. Of a longer series `max_points` are given, spread over it.
+        A step has several rows if a metric was logged at it more than once, in the order logged.
         """
-        rows: dict[int, dict[str, Any]] = {}
+        rows: dict[tuple[int, int], dict[str, Any]] = {}
         names = keys or tuple(key for key in self.metrics if not key.startswith("system/"))
         with Asking() as asking:
             for key in names:
@@ -75,11 +76,15 @@ class RecordedRun:
                 series = asking.ask("GET", f"/v1/tracking/{quoted(self.id)}/metrics?{query}")
                 if max_points is None and series["count"] > len(series["points"]):
                     say(f"{key!r} of {self.id} has {series['count']} values; these are {len(series['points'])} of them")
+                # The server has already left out the values that a resumed attempt superseded.
+                repeats: dict[int, int] = {}
                 for point in series["points"]:
-                    row = rows.setdefault(point["step"], {"step": point["step"], "time": None})
+                    step = point["step"]
+                    repeats[step] = repeats.get(step, 0) + 1
+                    row = rows.setdefault((step, repeats[step]), {"step": step, "time": None})
                     row["time"] = _time(point["time_us"])
                     row[key] = float(point["value"])
-        return _table([rows[step] for step in sorted(rows)], ["step", "time", *names])
+        return _table([rows[place] for place in sorted(rows)], ["step", "time", *names])
 
     def log(self) -> str:
         """What it has printed, of a run of `platform run`."""
@@ -193,8 +198,12 @@ def _metrics_shown(run: RecordedRun) -> str:
 def _time(since_us: Optional[int]) -> Optional[datetime]:
     from datetime import datetime, timedelta, timezone
 
-    # Whole microseconds, which a float would round.
-    return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=since_us) if since_us else None
+    try:
+        # Whole microseconds, which a float would round.
+        return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=since_us) if since_us else None
+    except OverflowError:
+        # After the year 9999: an MLflow client sent microseconds as milliseconds.
+        return None
 
 
 def _table(rows: list[dict[str, Any]], columns: list[str]) -> Any:

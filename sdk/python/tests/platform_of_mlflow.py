@@ -292,6 +292,9 @@ class FakeSource:
     def address(self, name, version):
         return str(self.root / f"{name}-{version}")
 
+    def is_moved(self, uri):
+        return False
+
     def folder(self, uri):
         def entries(path):
             place = os.path.join(uri, path or "")

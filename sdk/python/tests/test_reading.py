@@ -96,6 +96,23 @@ def test_a_run_is_read_with_its_series_files_and_log(script, store, online, trai
     ]
 
 
+def test_history_keeps_every_value_of_a_step(script, online):
+    out, _ = script(
+        """
+        import sys
+        sys.modules["pandas"] = None
+        with platform.training_run("repeats") as run:
+            run.log_metrics({"loss": 1}, step=1)
+            for loss in (4, 2, 2):
+                run.log_metrics({"loss": loss}, step=0)
+            run.log_metrics({"accuracy": 0.5}, step=0)
+        print([(row["step"], row["loss"], row.get("accuracy")) for row in platform.run(run.id).history()])
+        """,
+        **online,
+    )
+    assert out.strip() == "[(0, 4.0, 0.5), (0, 2.0, None), (0, 2.0, None), (1, 1.0, None)]"
+
+
 def test_runs_and_series_are_tables_where_pandas_is(script, online, trained):
     out, _ = script(
         """

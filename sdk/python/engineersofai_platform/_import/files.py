@@ -42,9 +42,14 @@ class Files:
         known = self._platform.files(new) if may_be_there and new.startswith(OWN_FILES) else {}
         return self._copy_folder(of, folder, None, new, known)
 
+    def backfill(self, of: str, old: str, new: str) -> None:
+        """Copies the files of a moved store, which earlier releases left out of what they marked as complete."""
+        if old and self._source.is_moved(old) and new.startswith(OWN_FILES) and not self._platform.files(new):
+            self.copy(of, old, new, may_be_there=False)
+
     def _cannot_list(self, of: str, place: str, error: Exception) -> bool:
         text = (str(error).strip().splitlines() or [type(error).__name__])[0]
-        self._tally.differs(f"{of}: its files in {place} cannot be listed ({text[:200]})")
+        self._tally.differs(f"{of}: its files in {place} cannot be listed ({text[:400]})")
         return False
 
     def _copy_folder(self, of: str, folder: Any, path: Optional[str], new: str, known: dict[str, int]) -> bool:

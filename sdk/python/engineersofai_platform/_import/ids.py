@@ -29,7 +29,7 @@ _ID = re.compile(r"\b(?:m-)?[0-9a-f]{32}\b")
 class Imported:
     """Something that is on the platform."""
 
-    __slots__ = ("files", "id", "is_deleted", "is_new", "parent", "whole")
+    __slots__ = ("files", "id", "is_deleted", "is_new", "lacks_files", "parent", "whole")
 
     def __init__(self, id: str, files: str, whole: Optional[str] = None, is_new: bool = False) -> None:
         self.id = id
@@ -39,6 +39,7 @@ class Imported:
         # This import has begun it, and it is still empty.
         self.is_new = is_new
         self.is_deleted = False
+        self.lacks_files = False
         # The parent of a run, if that was not imported: its id at the source.
         self.parent: Optional[str] = None
 

@@ -89,9 +89,10 @@ class Models:
     def copy(self, model: Any) -> None:
         """Brings a model. One that is there already is passed over."""
         known = self._ids.models.get(model.model_id)
-        if known and known.whole:
-            return
         of = f"logged model {model.name} ({model.model_id})"
+        if known and known.whole:
+            self._files.backfill(of, model.artifact_location, known.files)
+            return
         status = _STATUS.get(str(getattr(model.status, "value", model.status)), PENDING)
         try:
             self.place(model.model_id, model)

@@ -178,6 +178,8 @@ class Registry:
             made_at = self._source.run(version.run_id)
             for before in (f"runs:/{version.run_id}", made_at.info.artifact_uri if made_at else None):
                 if before and f"{source}/".startswith(before.rstrip("/") + "/"):
+                    if run.lacks_files:
+                        raise Incomplete("the files of its run are not all there yet")
                     return {**made_by, "source": run.files + source[len(before.rstrip("/")) :]}
         # Its run is gone, or it never had one: the files become a logged model of their own.
         if origin not in self._ids.models:

@@ -120,6 +120,7 @@ class Runs:
             return
         if known and known.whole == end != UNFINISHED:
             self._tally.add(passed_over=1)
+            self._files.backfill(of, run.info.artifact_uri, known.files)
             parent = known.parent and self.place(known.parent)
             if parent:
                 self._platform.ask("POST", "runs/set-tag", {"run_id": known.id, "key": PARENT, "value": parent})
@@ -136,7 +137,8 @@ class Runs:
         batch.flush()
         # Files of a run that had not ended then may have changed and kept their size.
         may_be_there = not known.is_new and known.whole is None
-        is_whole = self._files.copy(of, run.info.artifact_uri, known.files, may_be_there) and batch.is_whole
+        known.lacks_files = not self._files.copy(of, run.info.artifact_uri, known.files, may_be_there)
+        is_whole = batch.is_whole and not known.lacks_files
         state = {"run_id": new, "status": run.info.status, "run_name": run.info.run_name or None}
         self._platform.ask("POST", "runs/update", {**state, "end_time": run.info.end_time})
         if is_whole:

@@ -9,6 +9,7 @@ import os
 from urllib.parse import unquote, urlsplit
 
 from .._errors import PlatformError
+from .locations import Locations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -23,11 +24,14 @@ _TOKEN = "MLFLOW_TRACKING_TOKEN"
 _RETRIES = "MLFLOW_HTTP_REQUEST_MAX_RETRIES"
 
 
+def _sqlite_file(uri: str) -> str:
+    return unquote(uri.partition("///")[2].partition("?")[0])
+
+
 def check(source: str) -> str:
     """The source as MLflow takes it. Stores that are not there are refused: MLflow would create them."""
     if source.startswith("sqlite:"):
-        path = unquote(source.partition("///")[2].partition("?")[0])
-        if not os.path.isfile(path):
+        if not os.path.isfile(_sqlite_file(source)):
             raise PlatformError(f"{source!r} names no file; {ALLOWED}. Is it relative to another folder?")
         return source
     if "://" in source and not source.startswith("file:"):
@@ -71,6 +75,8 @@ class Source:
                 "type: pip install mlflow"
             ) from None
         self.given = source
+        store = _sqlite_file(uri) if uri.startswith("sqlite:") else uri
+        self._locations = Locations(None if "://" in store else store)
         self.Failure: type[Exception] = mlflow.exceptions.MlflowException
         # Addresses such as mlflow-artifacts:/1 are those of the server that is set.
         mlflow.set_tracking_uri(uri)
@@ -178,4 +184,15 @@ class Source:
         """Reads files below an address, wherever MLflow keeps them."""
         from mlflow.store.artifact import artifact_repository_registry as kinds  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-        return kinds.get_artifact_repository(uri)
+        if uri.startswith("runs:/"):
+            run, _, path = uri[len("runs:/") :].partition("/")
+            recorded = f"{self._client.get_run(run).info.artifact_uri}/{path}"
+            uri = recorded if self.is_moved(recorded) else uri
+        return kinds.get_artifact_repository(self._locations.resolve(uri))
+
+    def is_moved(self, uri: str) -> bool:
+        """Whether local artifacts are no longer where MLflow recorded them."""
+        try:
+            return self._locations.resolve(uri) != uri
+        except OSError:
+            return True
