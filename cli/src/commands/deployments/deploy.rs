@@ -123,6 +123,9 @@ pub async fn deploy(
 ) -> Outcome {
     let name = request.model.clone();
     let dry_run = request.dry_run;
+    if !dry_run && let Some(warnings) = warnings(client, &request).await {
+        printer.note(&format!("warning: {warnings}"));
+    }
     let deployment: DeploymentView = client
         .change(Method::POST, "/v1/deployments", &request)
         .await?;
@@ -154,6 +157,17 @@ pub async fn deploy(
         _ => None,
     };
     finish(printer, &settled, version, found)
+}
+
+/// The guardrails' warnings, which only a dry run returns. Errors are left to the real request.
+async fn warnings(client: &Client, request: &DeploymentRequest) -> Option<String> {
+    let request = DeploymentRequest {
+        dry_run: true,
+        ..request.clone()
+    };
+    let planned = client.change(Method::POST, "/v1/deployments", &request);
+    let planned: DeploymentView = planned.await.ok()?;
+    planned.releases.into_iter().next()?.detail
 }
 
 /// What the run that tried a release found wrong, in its own words.

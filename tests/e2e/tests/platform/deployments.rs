@@ -127,6 +127,9 @@ fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_traini
         "charged as its training was"
     );
 
+    let planned = platform.cli(&["deploy", "flowers", "--production", "--dry-run", "--json"]);
+    assert_eq!(planned.json()["production"], 1);
+
     let gateway = gateway(&platform);
     for path in ["/flowers", "/flowers/v1", "/flowers/v1/predict"] {
         let answer = ask(&gateway, path).expect_ok();
@@ -358,6 +361,31 @@ fn deploy_by_sdk(platform: &Platform, asked: &Value) -> Finished {
         "ask.py",
         &[("ASKED", &asked.to_string())],
     )
+}
+
+#[test]
+fn high_accuracy_with_recall_zero_does_not_reach_production() {
+    let platform = Platform::start();
+    train(&platform, r#"0.97, "recall": 0.0, "auc": 0.5"#, 0);
+    let rejected = platform.cli(&["deploy", "flowers", "--production"]);
+    rejected.expect(5);
+    assert!(rejected.stderr.contains("(recall 0)"), "{rejected:?}");
+
+    let why = "one of the flowers is rare";
+    let staged = platform.cli(&[
+        "deploy",
+        "flowers",
+        "--override",
+        "metric=auc>=0.8",
+        "--reason",
+        why,
+    ]);
+    staged.expect(0);
+    assert!(staged.stderr.contains("(recall 0)"), "{staged:?}");
+    // The accuracy would meet this threshold.
+    let promoted = platform.cli(&["deployments", "promote", "flowers"]);
+    promoted.expect(5);
+    assert!(promoted.stderr.contains("has auc 0.5"), "{promoted:?}");
 }
 
 #[test]
