@@ -44,7 +44,9 @@ pub fn judge(
     if !is_free_choice {
         return;
     }
+    // For a replica, a node of its own comes before the wiring.
     if placement.members.len() == 1
+        && run.spec.serving.is_none()
         && let Some(split_on) = is_split
     {
         let whole_on = ask.fitting(state, books).into_iter().find(|name| {

@@ -18,7 +18,7 @@ use super::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
 use crate::model::{Member, MemberDemand, Meter, NodeName, PoolName, Run, RunId, TenantName};
 use crate::policy::gpu_memory_sums;
 use crate::policy::quotas::{self, Standing};
-use crate::state::{Lines, MemberPlacement, Placement, QueuePlace, State};
+use crate::state::{Lines, MemberPlacement, Placement, Preemption, QueuePlace, State};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
@@ -43,8 +43,8 @@ pub struct Pass<'a> {
     keeper: Keeper<'a>,
     /// The first run of each line that found no room or met a ceiling, in the order met.
     refused_first: Vec<RunId>,
-    /// Of those, the runs that lack nothing but room.
-    without_room: Vec<RunId>,
+    /// Of those, the runs that lack nothing but room, each with the phase in which it was tried.
+    without_room: Vec<(RunId, Phase)>,
     planned_milli: u64,
     /// MiB placed so far, by the model or `prefix*` of each cap in sum.
     planned_sums_mib: Option<BTreeMap<String, u64>>,
@@ -135,34 +135,57 @@ impl<'a> Pass<'a> {
     }
 
     /// Has small runs move for the first run that fits by that, in a pass that has placed nobody.
-    pub fn move_others(&mut self, plan: &mut Plan) {
+    ///
+    /// The plan's preemptions from `first` on are this pool's for fair share and time slices. They come before
+    /// moves, except that a move for a run within quota replaces them if any is for a borrower: the borrower
+    /// could take the very node that the move frees.
+    pub fn move_others(&mut self, first: usize, plan: &mut Plan) {
+        let mut waiting = std::mem::take(&mut self.without_room);
+        let preemptions = &plan.preemptions[first..];
+        if !preemptions.is_empty() {
+            let is_for_borrower =
+                |one: &Preemption| waiting.contains(&(one.claimant, Phase::Borrowing));
+            if !preemptions.iter().any(is_for_borrower) {
+                return;
+            }
+            waiting.retain(|(_, phase)| *phase == Phase::Guaranteed);
+        }
         if !moves::are_possible(self.state, self.pool) {
             return;
         }
-        for id in std::mem::take(&mut self.without_room) {
-            let run = self.state.runs().get(&id);
-            let Some(run) = run.filter(|_| !self.awaiting.contains_key(&id)) else {
-                continue;
-            };
-            let mut gathering = Gathering {
-                state: self.state,
-                pool: self.pool,
-                run,
-                demand: &self.state.policy().demand(&run.spec),
-                now_us: self.now_us,
-                again_at_us: None,
-            };
-            let own = self.kept.iter().position(|kept| kept.run == id);
-            own.inspect(|own| self.close(*own, false));
-            let moves = gathering.moves(self.room);
-            own.inspect(|own| self.close(*own, true));
-            if let Some(moves) = moves {
+        for (id, phase) in waiting {
+            if let Some(moves) = self.moves_for(id, phase, plan) {
+                plan.preemptions.truncate(first);
                 return plan.preemptions.extend(moves);
             }
-            if let Some(at_us) = gathering.again_at_us {
-                plan.look_again_at(at_us);
-            }
         }
+    }
+
+    /// The moves after which a run fits.
+    fn moves_for(&mut self, id: RunId, phase: Phase, plan: &mut Plan) -> Option<Vec<Preemption>> {
+        let run = self.state.runs().get(&id);
+        let run = run.filter(|_| !self.awaiting.contains_key(&id))?;
+        let mut gathering = Gathering {
+            state: self.state,
+            pool: self.pool,
+            run,
+            demand: &self.state.policy().demand(&run.spec),
+            now_us: self.now_us,
+            again_at_us: None,
+        };
+        // As in placement, a borrower's reservation does not block a run within quota.
+        let is_open =
+            |kept: &Reservation| kept.run == id || (phase == Phase::Guaranteed && !kept.guaranteed);
+        let open: Vec<usize> = (0..self.kept.len())
+            .filter(|kept| is_open(&self.kept[*kept]))
+            .collect();
+        open.iter().for_each(|kept| self.close(*kept, false));
+        let moves = gathering.moves(self.room);
+        open.iter().for_each(|kept| self.close(*kept, true));
+        if let (None, Some(at_us)) = (&moves, gathering.again_at_us) {
+            plan.look_again_at(at_us);
+        }
+        moves
     }
 
     /// Runs for which others were stopped go before all others. Where those have not ended yet, the
@@ -383,7 +406,7 @@ impl<'a> Pass<'a> {
             Some(verdict) => verdict,
             None => {
                 if !self.is_placing_claimants && !self.is_placing_fallbacks {
-                    self.without_room.push(run.id);
+                    self.without_room.push((run.id, phase));
                 }
                 // A phase lets nobody of the one before be kept from.
                 self.keep_for(run, &demand, phase == Phase::Guaranteed, plan);
@@ -467,7 +490,7 @@ impl<'a> Pass<'a> {
     /// Takes room for a run; `None`: there is none.
     fn start_as(&mut self, run: &Run, demand: &MemberDemand, plan: &mut Plan) -> Option<Verdict> {
         let asked = run.spec.gpu_milli();
-        let placed = self.take(run, demand.clone())?;
+        let placed = self.take(run, demand.clone(), plan)?;
         if !self.count_sums(run, demand, &placed, plan) {
             self.room.give_back(demand, &placed);
             return Some(Verdict::Capped);
@@ -516,7 +539,12 @@ impl<'a> Pass<'a> {
     }
 
     /// Room for a run, beside what is kept for others beyond its end.
-    fn take(&mut self, run: &Run, demand: MemberDemand) -> Option<Vec<MemberPlacement>> {
+    fn take(
+        &mut self,
+        run: &Run,
+        demand: MemberDemand,
+        plan: &Plan,
+    ) -> Option<Vec<MemberPlacement>> {
         let members = run.spec.nodes;
         let open: Vec<usize> = (0..self.kept.len())
             .filter(|kept| self.kept[*kept].lets_start(run, self.now_us))
@@ -534,7 +562,11 @@ impl<'a> Pass<'a> {
             1 => self.state.nodes_near(run),
             _ => Vec::new(),
         };
-        let taken = self.room.take(&demand, Gang::of(run, &near));
+        let gang = Gang {
+            apart_from: &self.state.nodes_of_other_replicas(run, &plan.placements),
+            ..Gang::of(run, &near)
+        };
+        let taken = self.room.take(&demand, gang);
         for kept in &open {
             self.close(*kept, true);
         }

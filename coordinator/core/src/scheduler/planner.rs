@@ -91,9 +91,9 @@ impl Planner {
                 let before = plan.preemptions.len();
                 let waiting = (pass.refused_first(), pass.awaiting());
                 let beside = (pass.reservations(), occupancy);
-                claims::propose(state, pool, waiting, beside, now_us, &mut plan);
-                if plan.preemptions.len() == before {
-                    pass.move_others(&mut plan);
+                let is_owed = claims::propose(state, pool, waiting, beside, now_us, &mut plan);
+                if !is_owed {
+                    pass.move_others(before, &mut plan);
                 }
             }
             plan.reservations.extend_from_slice(pass.reservations());

@@ -30,6 +30,8 @@ const MOST_CLAIMS: usize = 32;
 
 /// Proposes who gives way to the runs that were refused, in their order. What is kept for a guaranteed run
 /// is no room for another's claim, nor is what those will have who await others' end.
+///
+/// Returns whether any run is preempted for a quota or a priority, as opposed to fair share or a time slice.
 pub fn propose<'a>(
     state: &'a State,
     pool: &'a PoolName,
@@ -37,9 +39,9 @@ pub fn propose<'a>(
     (kept, occupancy): (&'a [Reservation], &mut Occupancy),
     now_us: u64,
     plan: &mut Plan,
-) {
+) -> bool {
     if refused.is_empty() {
-        return;
+        return false;
     }
     let mut holders = Holders::of(state, pool, std::mem::take(occupancy));
     for (id, awaited) in awaiting {
@@ -67,12 +69,14 @@ pub fn propose<'a>(
         }
     }
     let waiting = (refused, awaiting);
-    if !claim_in_turn(state, pool, waiting, &mut holders, now_us, plan) {
+    let is_owed = claim_in_turn(state, pool, waiting, &mut holders, now_us, plan);
+    if !is_owed {
         let used = |name: &TenantName| state.used_milli(name, pool);
         holders.shared = Some(MostLent::of(state.tenants(), pool, used));
         claim_in_turn(state, pool, waiting, &mut holders, now_us, plan);
     }
     *occupancy = holders.occupancy.into_inner();
+    is_owed
 }
 
 /// Each run that was refused claims in turn; whether anybody gives way.

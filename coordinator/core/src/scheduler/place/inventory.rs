@@ -392,7 +392,12 @@ impl Inventory {
         // Racks can only be chosen among all the nodes that have room; without any, the first will do.
         // Those that were seen and are gone make no difference: all nodes are of no rack then.
         let across_racks = members > 1 && !self.racks.is_empty();
-        let candidates = if across_racks { usize::MAX } else { members };
+        let is_replica = members == 1 && !gang.apart_from.is_empty();
+        let candidates = if across_racks || is_replica {
+            usize::MAX
+        } else {
+            members
+        };
         let mut chosen = self.best(ranking, candidates);
         if chosen.len() < members {
             return None;
@@ -404,7 +409,9 @@ impl Inventory {
                 .collect();
             chosen = wiring::across_racks(&in_racks, members, gang.spread);
         }
-        if let ([first], false) = (chosen.as_mut_slice(), gang.near.is_empty())
+        if is_replica {
+            chosen = vec![self.farthest_from(gang.apart_from, &chosen)?];
+        } else if let ([first], false) = (chosen.as_mut_slice(), gang.near.is_empty())
             && let Some(near) = self.as_good_and_near(ranking, gang.near)
         {
             *first = near;
@@ -434,6 +441,21 @@ impl Inventory {
             ));
         }
         Some(picked)
+    }
+
+    /// The first candidate with the fewest of `others` on its node, and then in its rack.
+    fn farthest_from(
+        &self,
+        others: &[&NodeDescription],
+        candidates: &[(ClassId, u32)],
+    ) -> Option<(ClassId, u32)> {
+        let racks: Vec<u32> = others.iter().filter_map(|at| self.rack_of(at)).collect();
+        candidates.iter().copied().min_by_key(|(_, position)| {
+            let node = &self.nodes[*position as usize];
+            let on_node = others.iter().filter(|other| other.name == node.name);
+            let in_rack = racks.iter().filter(|rack| Some(**rack) == node.rack);
+            (on_node.count(), in_rack.count())
+        })
     }
 
     /// The first so many nodes of a ranking, each with its class.

@@ -21,6 +21,9 @@ pub struct Gang<'a> {
     /// Nodes that hold its image or its files already: taken before others that are as good. Looked
     /// at for a gang of one alone.
     pub near: &'a [NodeName],
+    /// For a replica: the node of each other replica of its release. Avoiding these nodes, and then
+    /// their racks, comes before packing and before `near`.
+    pub apart_from: &'a [&'a NodeDescription],
 }
 
 impl<'a> Gang<'a> {
@@ -30,6 +33,7 @@ impl<'a> Gang<'a> {
             members: run.spec.nodes as usize,
             spread: run.spec.spread,
             near,
+            apart_from: &[],
         }
     }
 }
@@ -40,6 +44,7 @@ impl From<usize> for Gang<'static> {
             members,
             spread: false,
             near: &[],
+            apart_from: &[],
         }
     }
 }

@@ -332,13 +332,12 @@ impl State {
             }
         }
         if there > wanted {
-            // Those that do not answer yet first, then the newest.
-            let spare = standing
-                .coming
-                .iter()
-                .rev()
-                .chain(standing.ready.iter().rev());
-            let spare: Vec<RunId> = spare.take(there - wanted).copied().collect();
+            // Those that do not answer yet go first.
+            let coming = standing.coming.iter().rev().copied();
+            let spare: Vec<RunId> = coming
+                .chain(self.scale_down_order(&standing.ready))
+                .take(there - wanted)
+                .collect();
             self.stop_replicas(spare, events);
         }
         if standing.ready.len() >= wanted {
@@ -408,7 +407,7 @@ impl State {
         standing
     }
 
-    fn is_drained(&self, member: &Member) -> bool {
+    pub(super) fn is_drained(&self, member: &Member) -> bool {
         let node = self.nodes.get(&member.node);
         node.is_some_and(|node| matches!(node.condition, NodeCondition::Draining { .. }))
     }

@@ -188,6 +188,52 @@ fn a_small_run_moves_so_that_a_large_one_fits_and_both_run() {
     assert_eq!(world.plan_and_place(), [large, moved]);
 }
 
+/// [`scattered`] with small runs within the quota of `ads`, and a large run that would borrow.
+fn scattered_within_quota() -> (World, RunId) {
+    let mut world = sharing_time(TWO_NODES, TIME_SHARING_LEVEL);
+    world.quota("ads", 2, None, None);
+    world.quota("nlp", 4, None, None);
+    let small = WorkloadSpec {
+        tenant: Some(tenant_name("ads")),
+        ..gpus(1)
+    };
+    let (world, _, borrower) = scattered(world, small);
+    (world, borrower)
+}
+
+fn claimants(world: &World) -> Vec<RunId> {
+    let preemptions = plan(&world.state, world.now_us).preemptions;
+    preemptions.iter().map(|one| one.claimant).collect()
+}
+
+#[test]
+fn a_borrowers_reservation_does_not_block_a_move_for_a_run_within_quota() {
+    let (mut world, borrower) = scattered_within_quota();
+    world.now_us += 5 * MINUTE_US;
+    assert_eq!(claimants(&world), [borrower]);
+    let owner = world.submit_for("nlp", gpus(4));
+    assert_eq!(
+        plan(&world.state, world.now_us).reservations[0].run,
+        borrower
+    );
+    assert_eq!(claimants(&world), [owner]);
+    let moved = world.plan_and_preempt()[0];
+    world.end(moved, 0, EndKind::Stopped);
+    assert_eq!(world.plan_and_place(), [owner, moved]);
+}
+
+#[test]
+fn a_move_for_a_run_within_quota_comes_before_a_borrowers_time_slice() {
+    let (mut world, other) = scattered_within_quota();
+    world.cancel(other);
+    world.now_us += HOUR_US;
+    let borrower = world.submit_for("ads", gpus(4));
+    let alone = &plan(&world.state, world.now_us).preemptions[0];
+    assert_eq!((alone.claimant, &alone.moves_to), (borrower, &None));
+    let owner = world.submit_for("nlp", gpus(4));
+    assert_eq!(claimants(&world), [owner]);
+}
+
 #[test]
 fn a_move_that_waits_for_the_minimum_time_is_planned_again_then() {
     let mut world = sharing_time(TWO_NODES, TIME_SHARING_LEVEL);
