@@ -2,8 +2,8 @@
 
 use super::error::ApiError;
 use super::{App, convert_outlook};
-use coordinator_core::model::{Role, RunId, TenantName, UserName, WorkloadSpec};
-use coordinator_core::scheduler::{self, Durations, Outlook};
+use coordinator_core::model::RunId;
+use coordinator_core::scheduler::{self, Durations, Outlook, Start, Trial};
 use coordinator_core::state::commands;
 use coordinator_core::state::{Command, Event, State};
 use platform_proto::http::OutlookView;
@@ -16,45 +16,51 @@ pub async fn of_run(app: &App, run: RunId) -> Result<Option<Outlook>, ApiError> 
     beside(move || scheduler::outlook(copy, &durations, run, crate::now_us())).await
 }
 
-/// The outlook that a run would have if it were submitted now.
-pub async fn of_spec(
+/// The outlook that a run would have if it were queued now.
+pub async fn of_submit(
     app: &App,
-    spec: WorkloadSpec,
-    tenant: TenantName,
-    user: UserName,
-    role: Option<Role>,
+    submit: commands::Submit,
 ) -> Result<Option<OutlookView>, ApiError> {
     let (copy, durations) = app
         .driver
         .read(|state| (state.live_copy(), Durations::of(state)));
-    // It was admitted with them, and what is tried on has none.
-    let spec = WorkloadSpec {
-        secrets: Vec::new(),
-        ..spec
-    };
     let outlook = beside(move || {
-        let mut trial = scheduler::Trial::new(copy, crate::now_us());
-        let events = trial.apply(Command::Submit(commands::Submit {
-            spec: Box::new(spec),
-            tenant,
-            user,
-            role,
-        }));
-        let run = events.iter().find_map(|event| match event {
-            Event::RunQueued { run, .. } => Some(*run),
-            _ => None,
-        })?;
-        let (state, now_us): (State, u64) = trial.into_parts();
+        let (trial, run) = queued(copy, submit)?;
+        let (state, now_us) = trial.into_parts();
         scheduler::outlook(state, &durations, run, now_us)
     })
     .await?;
     Ok(outlook.map(convert_outlook::outlook_view))
 }
 
+/// Whether a run would start at once if it were queued now.
+pub async fn start_of(app: &App, submit: commands::Submit) -> Result<Option<Start>, ApiError> {
+    let copy = app.driver.read(State::live_copy);
+    beside(move || {
+        let (trial, run) = queued(copy, submit)?;
+        scheduler::start_of(trial, run)
+    })
+    .await
+}
+
+/// Queues a run on a copy of the state. The run must have been admitted, and must not be held.
+fn queued(copy: State, mut submit: commands::Submit) -> Option<(Trial, RunId)> {
+    // The copy has neither secrets nor ended runs, and would reject references to them.
+    submit.spec.secrets.clear();
+    submit.spec.after.clear();
+    let mut trial = Trial::new(copy, crate::now_us());
+    let events = trial.apply(Command::Submit(submit));
+    let run = events.iter().find_map(|event| match event {
+        Event::RunQueued { run, .. } => Some(*run),
+        _ => None,
+    })?;
+    Some((trial, run))
+}
+
 /// Off the threads that serve.
-async fn beside(
-    look: impl FnOnce() -> Option<Outlook> + Send + 'static,
-) -> Result<Option<Outlook>, ApiError> {
+async fn beside<T: Send + 'static>(
+    look: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
     let started = std::time::Instant::now();
     let outlook = tokio::task::spawn_blocking(look)
         .await

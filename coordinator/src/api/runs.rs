@@ -14,7 +14,7 @@ use coordinator_core::model::{
     TenantName, WorkloadSpec,
 };
 use coordinator_core::policy::{Refusal, RefusalKind};
-use coordinator_core::scheduler::{self, Tier};
+use coordinator_core::scheduler::{self, Start, Tier};
 use coordinator_core::state::commands;
 use coordinator_core::state::{Command, Event, State as Replicated};
 use platform_proto::http::{
@@ -188,8 +188,13 @@ async fn plan(
 ) -> Result<SubmitResponse, ApiError> {
     let role = Some(identity.role);
     let tenant = spec.tenant.as_ref().unwrap_or(&identity.tenant).clone();
-    let asked = wants_outlook.then(|| spec.clone());
-    let mut plan = app.driver.read(|state| {
+    let submit = commands::Submit {
+        spec: Box::new(spec.clone()),
+        tenant: tenant.clone(),
+        user: identity.user.clone(),
+        role,
+    };
+    let (mut plan, tier, others_wait) = app.driver.read(|state| {
         let (admitted, size) = match array {
             None => (state.admit(&tenant, role, spec)?, None),
             Some(request) => {
@@ -204,7 +209,7 @@ async fn plan(
         let asked = there.as_ref().unwrap_or(&admitted.spec);
         let ahead = state.would_wait_behind(asked, &tenant, &identity.user);
         let starts_now = waiting.tier == Tier::NextPlan && ahead == 0;
-        Ok::<_, ApiError>(SubmitResponse {
+        let plan = SubmitResponse {
             elements: convert_arrays::element_count(size, array),
             defaulted: admitted.defaulted,
             queue_ahead: ahead,
@@ -214,13 +219,27 @@ async fn plan(
             warnings: admitted.warnings,
             reasons: waiting.reasons,
             ..described(state, identity, &tenant, &admitted.spec)
-        })
+        };
+        let others_wait = state.queues().pools().next().is_some();
+        Ok::<_, ApiError>((plan, waiting.tier, others_wait))
     })?;
-    if let Some(spec) = asked.filter(|_| !plan.starts_now) {
-        let user = identity.user.clone();
-        // On the heap, or the future of every submit would be as large.
-        let outlook = Box::pin(outlook::of_spec(app, spec, tenant, user, role));
-        plan.outlook = outlook.await?;
+    // Only the scheduler knows whether free devices go to this run or to others that wait.
+    // The futures are on the heap, or that of every submit would be as large.
+    if tier == Tier::NextPlan
+        && others_wait
+        && let Some(start) = Box::pin(outlook::start_of(app, submit.clone())).await?
+    {
+        (plan.starts_in_pool, plan.waits_because) = match start {
+            Start::Now(pool) => (Some(pool.to_string()), None),
+            Start::Later(waiting) => {
+                plan.reasons = waiting.reasons;
+                (None, Some(waiting.summary))
+            }
+        };
+        plan.starts_now = plan.starts_in_pool.is_some();
+    }
+    if wants_outlook && !plan.starts_now && tier != Tier::Held {
+        plan.outlook = Box::pin(outlook::of_submit(app, submit)).await?;
     }
     Ok(plan)
 }

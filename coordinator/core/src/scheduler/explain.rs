@@ -71,8 +71,17 @@ pub struct Waiting {
 
 impl Waiting {
     /// The same, knowing what plans would do: room that others will take is no room.
-    pub fn beside(mut self, outlook: &Outlook) -> Self {
-        if self.tier == Tier::NextPlan && !outlook.starts_now {
+    pub fn beside(self, outlook: &Outlook) -> Self {
+        if outlook.starts_now {
+            self
+        } else {
+            self.unplaced()
+        }
+    }
+
+    /// The same, for a run that the next plans are known to leave waiting.
+    pub(super) fn unplaced(mut self) -> Self {
+        if self.tier == Tier::NextPlan {
             self.tier = Tier::WaitingForCapacity;
             self.summary = "room is free, and runs ahead of it take it or have it kept".to_owned();
             self.hint = Some("see its position, or ask for less: below".to_owned());

@@ -1,12 +1,38 @@
 //! What a change would do, found by doing it to a copy: the same commands, the same plans.
 
-use super::Trial;
-use crate::model::EndKind;
+use super::outlook::MOST_PLANS_BEFORE;
+use super::{Trial, Waiting, explain};
+use crate::model::{EndKind, PoolName, RunId, RunPhase};
 use crate::state::{Command, Event, Preemption, State};
 
 /// Plans looked ahead at most. A plan that stops anybody is followed by one that places who waited for
 /// it; a reader of a dry run wants the first rounds, not the week.
 const MOST_PLANS: usize = 64;
+
+/// What the next plans do with a queued run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Start {
+    /// They place it in this pool.
+    Now(PoolName),
+    /// They leave it waiting.
+    Later(Waiting),
+}
+
+/// Plans until a run is placed or nothing more is; `None` if the run does not exist. Free devices do not
+/// answer this: they may be reserved, or go to runs ahead of it.
+pub fn start_of(mut trial: Trial, id: RunId) -> Option<Start> {
+    for _ in 0..MOST_PLANS_BEFORE {
+        let plan = trial.place();
+        if plan.placements.is_empty() || plan.places(id) {
+            break;
+        }
+    }
+    let run = trial.state().runs().get(&id)?;
+    Some(match run.phase {
+        RunPhase::Active => Start::Now(run.last_pool()?.clone()),
+        _ => Start::Later(explain(trial.state(), run).unplaced()),
+    })
+}
 
 /// The runs that would be stopped for others if `command` were applied now and every run that is told
 /// to stop did so at once. Empty when the command would be refused.

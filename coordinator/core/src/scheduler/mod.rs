@@ -44,7 +44,7 @@ mod turns;
 pub use absent::explain as explain_absent_nodes;
 pub use estimate::{Durations, Estimate, estimate};
 pub use explain::{Tier, Waiting, explain, explain_spec, held, pool_with_room};
-pub use forecast::preempted_by;
+pub use forecast::{Start, preempted_by, start_of};
 pub use idle::{IdleWatch, Reading, UNREAD_AFTER_US};
 pub use outlook::{Change, GivesWay, Holder, Outlook, Position, Until, outlook};
 pub use planner::Planner;

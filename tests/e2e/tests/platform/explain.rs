@@ -1,7 +1,7 @@
 //! Every wait explained: who holds what a run needs and until when, its position, when it starts, and
 //! changes that do start it, told before and after a submit.
 
-use platform_e2e::{Cluster, Platform};
+use platform_e2e::{Cluster, Platform, eventually};
 use serde_json::{Value, json};
 
 /// A run that sleeps until it is stopped.
@@ -132,6 +132,51 @@ fn a_dry_run_says_the_same_before_anything_is_submitted() {
     assert_eq!(starts.get("outlook"), None);
     let runs = platform.cli(&["runs", "list", "--json"]).json();
     assert_eq!(runs["runs"].as_array().map(Vec::len), Some(1));
+}
+
+#[test]
+fn a_dry_run_agrees_with_the_submit_while_gpus_are_reserved() {
+    let platform = Platform::with_devices(&["4xA100-80G"]);
+    platform
+        .cli(&["policy", "set", "--reservation-after", "1s"])
+        .expect(0);
+    let for_an_hour = json!({"gpus": 1, "time_limit_ms": 3_600_000});
+    let holder = platform.submit("holder", &sleeper("holder", &for_an_hour));
+    platform.wait_for(&holder, &["running"]);
+    let large = platform.submit("large", &sleeper("large", &json!({"gpus": 4})));
+    let folder = platform.code("empty", &[("train.py", "")]);
+    let dry = |flags: &[&str]| {
+        let run = [
+            "run",
+            "--dry-run",
+            "--json",
+            "--gpus",
+            "1",
+            "--tag",
+            "team=nlp",
+        ];
+        platform
+            .cli_in(&folder, &[&run[..], flags, &["train.py"]].concat())
+            .json()
+    };
+    let plan = eventually("the GPUs are reserved", || {
+        Some(dry(&[])).filter(|plan| plan["starts_now"] == false)
+    });
+    assert!(
+        plan["waits_because"].as_str().unwrap().contains(&large),
+        "{plan:#}"
+    );
+    let small = platform.submit("small", &sleeper("small", &json!({"gpus": 1})));
+    assert_eq!(
+        explained(&platform, &small)["summary"],
+        plan["waits_because"]
+    );
+
+    // It ends before the reservation starts, so the runs ahead do not delay it.
+    assert_eq!(dry(&["--time-limit", "5m"])["starts_now"], true);
+    let short = json!({"gpus": 1, "time_limit_ms": 300_000});
+    let short = platform.submit("short", &sleeper("short", &short));
+    platform.wait_for(&short, &["running"]);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::model::{RunId, RunPhase};
 use crate::state::State;
 
 /// Plans made to find out what would be placed anyway, before anything is changed.
-const MOST_PLANS_BEFORE: usize = 8;
+pub(super) const MOST_PLANS_BEFORE: usize = 8;
 /// Times at which a plan says to look again that are followed to find who gives way.
 const MOST_LOOKS_AGAIN: usize = 3;
 
