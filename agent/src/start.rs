@@ -129,14 +129,20 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         AbortOnDropHandle::new(tokio::spawn(looking))
     });
     let session = tokio::spawn(vital("session", session::run(way, events)));
-    let supervising = supervisor.run(event_queue, runtime_queue, shutdown);
+    // The supervisor renews the lease while the last requests finish, so the next agent has all of it to start.
+    let drained = CancellationToken::new();
+    let supervising = supervisor.run(event_queue, runtime_queue, drained.clone());
+    let _draining = AbortOnDropHandle::new(tokio::spawn(async move {
+        shutdown.cancelled().await;
+        if let Some(door) = door {
+            // It has a timeout of its own.
+            let _ = door.await;
+        }
+        drained.cancel();
+    }));
     vital("supervisor", supervising).await;
     session.abort();
     relaying.abort();
-    if let Some(door) = door {
-        // It has a bound of its own.
-        let _ = door.await;
-    }
     Ok(())
 }
 

@@ -27,7 +27,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_util::either::Either;
 
 /// Servers close what has said nothing for a while, uvicorn after 5 s: whoever leaves first never writes to a
-/// line that is being closed.
+/// line that is being closed. An agent that shuts down relies on this value, too.
 const IDLE_FOR: Duration = Duration::from_secs(3);
 /// Of a replica, on each thread: more wait for a model than would be answered sooner.
 const MOST_IDLE: usize = 64;
@@ -101,6 +101,18 @@ impl Endpoint {
         Ok(TokioIo::new(socket))
     }
 
+    /// What an error of [`Self::dial`] means. A port that closes resets the connections that it has not accepted yet.
+    fn failure(&self, error: &io::Error) -> Failure {
+        use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+        match (self, error.kind()) {
+            (
+                Self::Node { .. },
+                ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof,
+            ) => Failure::AgentDown,
+            _ => Failure::NoConnection,
+        }
+    }
+
     fn is_of_this_machine(&self) -> bool {
         matches!(self, Self::Unix(_))
     }
@@ -148,7 +160,12 @@ impl Lines {
                 Some(line) => line,
                 None => match self.open().await {
                     Ok(line) => line,
-                    Err(_) => return Err(Unanswered::Failed(Failure::NoConnection, Some(body))),
+                    Err(error) => {
+                        return Err(Unanswered::Failed(
+                            self.endpoint.failure(&error),
+                            Some(body),
+                        ));
+                    }
                 },
             };
             let again = body.again();

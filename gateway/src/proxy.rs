@@ -20,7 +20,7 @@ use platform_transport::Stranger;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A small body that has not come by then is not coming.
 const BODY_WITHIN: Duration = Duration::from_secs(30);
@@ -29,6 +29,11 @@ const BODY_WITHIN: Duration = Duration::from_secs(30);
 const HELD_FOR: Duration = Duration::from_secs(5);
 /// The same for a version that sleeps: it was asked before, so that its environment is likely there.
 const HELD_WHILE_IT_WAKES: Duration = Duration::from_secs(60);
+/// How long a request waits for a restarting agent: 30 s for the old one's last requests, and a default lease for
+/// the new one to start.
+const AGENT_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause between attempts to connect to a restarting agent.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Replicas that one request is sent to at most: when so many refuse, the next would too.
 const MOST_TRIES: usize = 4;
 /// Headers of one request. In HTTP/1.1 hyper has the same limit by default.
@@ -149,9 +154,19 @@ impl<'a> Exchange<'a> {
         let mut told = None;
         // What has ended one replica is asked of one more at most.
         let mut has_broken_off = false;
+        // Set when the request first meets an agent that is down.
+        let mut wait_until: Option<Instant> = None;
         loop {
             let way = match self.choose(&mut tried).await {
                 Ok(way) => way,
+                Err(NoWay::AllTried) if tried.resume() => {
+                    match self.shared.waiting.try_acquire() {
+                        Ok(_room) => tokio::time::sleep(RECONNECT_INTERVAL).await,
+                        // Too many wait already: the next failure is final.
+                        Err(_) => wait_until = Some(Instant::now()),
+                    }
+                    continue;
+                }
                 Err(why) => return told.unwrap_or_else(|| Err(Refusal::no_way(&self.asked, &why))),
             };
             let mut under_way = UnderWay::begin(self.shared, way.ticket);
@@ -188,6 +203,13 @@ impl<'a> Exchange<'a> {
                             (Failure::NoAnswer, again)
                         }
                     }
+                }
+                Err(Unanswered::Failed(failure, Some(again)))
+                    if waits_for_agent(failure, &mut wait_until) =>
+                {
+                    tried.postpone(&under_way.passed_on(failure));
+                    body = again;
+                    continue;
                 }
                 Err(Unanswered::Failed(failure, again)) => (failure, again),
                 Err(Unanswered::Caller(error)) => {
@@ -272,6 +294,17 @@ impl<'a> Exchange<'a> {
         *request.uri_mut() = self.uri.clone();
         *request.headers_mut() = to_replica(&self.parts.headers, self.origin, self.id.clone());
         request
+    }
+}
+
+/// Whether a replica is tried again later, because its agent may be restarting. Sets the deadline on first use.
+fn waits_for_agent(failure: Failure, deadline: &mut Option<Instant>) -> bool {
+    let now = Instant::now();
+    match failure {
+        Failure::AgentDown => now < *deadline.get_or_insert(now + AGENT_RESTART_TIMEOUT),
+        // All waiting requests connect at once when the agent is back, so a handshake may time out.
+        Failure::NoConnection => deadline.is_some_and(|deadline| now < deadline),
+        _ => false,
     }
 }
 

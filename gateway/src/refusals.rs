@@ -175,7 +175,7 @@ impl Refusal {
     pub fn failed(asked: &Asked<'_>, failure: Failure) -> Self {
         let model = shown(asked.model);
         match failure {
-            Failure::NoConnection | Failure::NotTaken | Failure::Refused => {
+            Failure::NoConnection | Failure::AgentDown | Failure::NotTaken | Failure::Refused => {
                 Self::unavailable(format!("no replica of {model} took the request"))
                     .hint("nothing was begun: try again in a moment")
             }

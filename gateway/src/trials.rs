@@ -55,6 +55,10 @@ pub async fn ask(
         Err(Unanswered::Failed(Failure::Silent, _)) => {
             return under_way.failed(Failure::Silent, StatusCode::GATEWAY_TIMEOUT);
         }
+        // Says nothing about the version, and must not roll it back.
+        Err(Unanswered::Failed(Failure::AgentDown, _)) => {
+            return drop(under_way.passed_on(Failure::AgentDown));
+        }
         Err(Unanswered::Failed(failure, _)) => {
             return under_way.failed(failure, StatusCode::BAD_GATEWAY);
         }

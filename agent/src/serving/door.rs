@@ -38,8 +38,11 @@ const USUAL_PORT: u16 = 7481;
 const MOST_CONNECTIONS: usize = 8_192;
 /// For so long a gateway that was known is let in without asking again: a revocation holds within a minute.
 const KNOWN_FOR: Duration = Duration::from_secs(30);
-/// When the agent ends, what is under way may end first.
-const LAST_ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+/// Limit of each of the two phases of a shutdown. Together they stay below systemd's 90 s.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a connection stays open during a shutdown. Gateways reuse an idle connection for 3 s. Closing it
+/// earlier could cross a request, and the gateway could not tell whether the replica had received it.
+const CLOSE_IDLE_AFTER: Duration = Duration::from_secs(4);
 
 /// Whoever can say whether a gateway may still come in.
 pub(crate) trait Gatekeeper: Send + Sync + 'static {
@@ -118,14 +121,37 @@ impl Door {
         self.address
     }
 
-    /// Lets gateways in until `stops`, and then lets them finish.
+    /// Serves gateways until `stops`, and then shuts down without failing a request:
+    ///
+    /// 1. Every response closes its connection. New connections are accepted until the earlier ones have ended.
+    /// 2. The port closes, and the last requests finish. Gateways use other replicas, or wait for the next agent.
     pub(crate) async fn serve(self, stops: CancellationToken) {
-        let mut connections = JoinSet::new();
         let strangers = Strangers::of_this_process();
+        let mut earlier = self
+            .accept_until(stops.cancelled(), &strangers, &stops)
+            .await;
+        let drained = timeout(DRAIN_TIMEOUT, drain(&mut earlier));
+        let mut later = self.accept_until(drained, &strangers, &stops).await;
+        drop(self.listener);
+        let all = futures::future::join(drain(&mut earlier), drain(&mut later));
+        if timeout(DRAIN_TIMEOUT, all).await.is_err() {
+            tracing::warn!("answers of this node's replicas were cut off");
+        }
+    }
+
+    /// Accepts connections until `end`, and returns those that are still open.
+    async fn accept_until(
+        &self,
+        end: impl Future,
+        strangers: &Arc<Strangers>,
+        stops: &CancellationToken,
+    ) -> JoinSet<()> {
+        let mut connections = JoinSet::new();
+        let mut end = pin!(async { drop(end.await) });
         loop {
             let has_room = connections.len() < MOST_CONNECTIONS;
             tokio::select! {
-                () = stops.cancelled() => break,
+                () = &mut end => return connections,
                 Some(_) = connections.join_next() => {}
                 accepted = self.listener.accept(), if has_room => match accepted {
                     Ok((stream, _)) => {
@@ -145,12 +171,11 @@ impl Door {
                 }
             }
         }
-        drop(self.listener);
-        let all = async { while connections.join_next().await.is_some() {} };
-        if timeout(LAST_ANSWERS_WITHIN, all).await.is_err() {
-            tracing::warn!("answers of this node's replicas were cut off");
-        }
     }
+}
+
+async fn drain(connections: &mut JoinSet<()>) {
+    while connections.join_next().await.is_some() {}
 }
 
 impl Hall {
@@ -177,12 +202,23 @@ impl Hall {
         };
         let served = http1::Builder::new().serve_connection(
             TokioIo::new(stream),
-            service_fn(|request| line.ask(request)),
+            service_fn(|request| async {
+                let mut answer = line.ask(request).await?;
+                if stops.is_cancelled() {
+                    let close = HeaderValue::from_static("close");
+                    answer.headers_mut().insert(header::CONNECTION, close);
+                }
+                Ok::<_, io::Error>(answer)
+            }),
         );
-        let (mut served, mut stopped) = (pin!(served), pin!(stops.cancelled()));
+        let mut served = pin!(served);
+        let stopped = async {
+            stops.cancelled().await;
+            tokio::time::sleep(CLOSE_IDLE_AFTER).await;
+        };
         let ended = tokio::select! {
             ended = served.as_mut() => ended,
-            () = stopped.as_mut() => {
+            () = stopped => {
                 served.as_mut().graceful_shutdown();
                 served.await
             }
@@ -384,6 +420,23 @@ mod tests {
             }
         }
 
+        async fn connect(
+            &self,
+            who: &Arc<Identity>,
+            node: &str,
+            replica: &str,
+        ) -> Option<SendRequest<Full<Bytes>>> {
+            let tls = TlsConnector::from(Arc::new(replica_config(who, node).unwrap()));
+            let stream = TcpStream::connect(self.address).await.ok()?;
+            let stream = tls
+                .connect(replica_name(replica).unwrap(), stream)
+                .await
+                .ok()?;
+            let (sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
+            tokio::spawn(connection);
+            Some(sender)
+        }
+
         /// Asks as this party; `None` when nothing is answered.
         async fn ask(
             &self,
@@ -391,17 +444,7 @@ mod tests {
             node: &str,
             replica: &str,
         ) -> Option<(u16, Bytes)> {
-            let tls = TlsConnector::from(Arc::new(replica_config(who, node).unwrap()));
-            let stream = TcpStream::connect(self.address).await.ok()?;
-            let stream = tls
-                .connect(replica_name(replica).unwrap(), stream)
-                .await
-                .ok()?;
-            let (mut sender, connection) =
-                hyper::client::conn::http1::handshake(TokioIo::new(stream))
-                    .await
-                    .ok()?;
-            let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+            let mut sender = self.connect(who, node, replica).await?;
             let request = Request::new(Full::new(Bytes::from_static(b"rows")));
             let answer = sender.send_request(request).await.ok()?;
             let status = answer.status().as_u16();
@@ -412,6 +455,24 @@ mod tests {
                 answer.into_body().collect().await.unwrap().to_bytes(),
             ))
         }
+    }
+
+    #[tokio::test]
+    async fn a_shutdown_answers_on_an_idle_connection_before_it_closes_it() {
+        let node = Node::start().await;
+        let gateway = identity(
+            &node.authority,
+            Party::Gateway("gateway-1".to_owned()),
+            "token-1",
+        );
+        let mut idle = node.connect(&gateway, "node-1", "run-1-1-0").await.unwrap();
+        node.stops.cancel();
+        let on_a_new_one = node.ask(&gateway, "node-1", "run-1-1-0").await;
+        assert_eq!(on_a_new_one, Some((200, Bytes::from_static(b"rows"))));
+        let answer = idle.send_request(Request::default()).await.unwrap();
+        assert_eq!(answer.status(), StatusCode::OK);
+        assert_eq!(answer.headers()[header::CONNECTION], "close");
+        node.serving.await.unwrap();
     }
 
     #[tokio::test]

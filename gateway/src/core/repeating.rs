@@ -7,6 +7,8 @@ use http::Method;
 pub enum Failure {
     /// No connection could be made.
     NoConnection,
+    /// The replica's machine is up, but its agent does not listen, as during a restart.
+    AgentDown,
     /// The connection closed before the replica had read the whole request.
     NotTaken,
     /// The replica refused it before it began: it starts, drains or has too much to do.
@@ -20,7 +22,10 @@ pub enum Failure {
 impl Failure {
     /// Whether the replica surely has not begun with the request.
     pub fn before_it_began(self) -> bool {
-        matches!(self, Self::NoConnection | Self::NotTaken | Self::Refused)
+        matches!(
+            self,
+            Self::NoConnection | Self::AgentDown | Self::NotTaken | Self::Refused
+        )
     }
 }
 

@@ -90,6 +90,8 @@ pub struct Ticket {
 #[derive(Debug, Default)]
 pub struct Tried {
     replicas: Vec<u64>,
+    /// Those of `replicas` that may be tried again.
+    postponed: Vec<u64>,
     last: Option<(Ticket, u16)>,
 }
 
@@ -106,7 +108,20 @@ impl Tried {
 
     /// How many replicas have failed it.
     pub fn count(&self) -> usize {
-        self.replicas.len()
+        self.replicas.len() - self.postponed.len()
+    }
+
+    /// Skips this replica until [`Self::resume`]. It counts neither as a try nor as an error of its version.
+    pub fn postpone(&mut self, ticket: &Ticket) {
+        self.replicas.push(ticket.replica);
+        self.postponed.push(ticket.replica);
+    }
+
+    /// Lets postponed replicas be chosen again, and returns whether there were any.
+    pub fn resume(&mut self) -> bool {
+        let postponed = std::mem::take(&mut self.postponed);
+        self.replicas.retain(|replica| !postponed.contains(replica));
+        !postponed.is_empty()
     }
 }
 

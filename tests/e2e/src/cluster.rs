@@ -509,6 +509,13 @@ impl Cluster {
         self.start_agent(number, &[], variable);
     }
 
+    /// Stops the agent of the node that joined as this one, from 1, as a service manager does.
+    pub fn stop_agent(&mut self, number: usize) {
+        let mut child = self.agents[number - 1].child.take().expect("it runs");
+        crate::platform::signal(child.id(), rustix::process::Signal::TERM);
+        assert!(child.wait().is_ok_and(|ended| ended.success()));
+    }
+
     /// Kills a node's agent and its runs, as a power cut does.
     pub fn lose_node(&mut self, node: &str) {
         let agent = self.agents.iter_mut().find(|agent| agent.node == node);

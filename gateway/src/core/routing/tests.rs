@@ -98,6 +98,28 @@ fn a_hundred_requests_are_shared_by_weight_also_over_tables_that_change_somethin
 }
 
 #[test]
+fn a_postponed_replica_is_chosen_again_and_is_no_error_of_its_version() {
+    for path in ["/churn", "/churn/v1"] {
+        let mut routing = routing(&[(1, 100, false, &["a", "b"])]);
+        let (asked, mut tried) = (Asked::of(path), Tried::default());
+        for _ in 0..2 {
+            let way = routing.choose(&asked, &mut tried, 0).unwrap();
+            routing.end(&way.ticket, PASSED_ON, 0);
+            tried.postpone(&way.ticket);
+        }
+        assert_eq!(
+            routing.choose(&asked, &mut tried, 0).unwrap_err(),
+            NoWay::AllTried
+        );
+        assert_eq!(tried.count(), 0);
+        assert!(routing.take_counts().is_empty());
+        assert!(tried.resume());
+        assert!(routing.choose(&asked, &mut tried, 0).is_ok());
+        assert!(!tried.resume());
+    }
+}
+
+#[test]
 fn what_cannot_be_answered_says_what_could_be() {
     let mut routing = Routing::default();
     assert_eq!(ask(&mut routing, "/churn", 0).unwrap_err(), NoWay::NoTable);

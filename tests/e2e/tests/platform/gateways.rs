@@ -16,8 +16,7 @@ use std::thread;
 const CALLERS: usize = 4;
 
 /// Two gateways, as whoever spreads requests over them knows them: by their health.
-struct Gateways<'a> {
-    cluster: &'a Cluster,
+struct Gateways {
     token: String,
     addresses: [SocketAddr; 2],
     processes: [Child; 2],
@@ -32,8 +31,8 @@ fn is_healthy(address: SocketAddr) -> bool {
     answer.is_ok_and(|reply| reply.status == 200)
 }
 
-impl<'a> Gateways<'a> {
-    fn start(cluster: &'a Cluster) -> Self {
+impl Gateways {
+    fn start(cluster: &Cluster) -> Self {
         let role = [
             "tokens", "create", "--user", "gateways", "--role", "gateway", "--json",
         ];
@@ -42,7 +41,6 @@ impl<'a> Gateways<'a> {
         let addresses = [free_address(), free_address()];
         let processes = addresses.map(|address| cluster.gateway(address, &token));
         let gateways = Self {
-            cluster,
             token,
             addresses,
             processes,
@@ -55,12 +53,12 @@ impl<'a> Gateways<'a> {
         gateways
     }
 
-    fn restart(&mut self, number: usize) {
+    fn restart(&mut self, cluster: &Cluster, number: usize) {
         signal(self.processes[number].id(), Signal::TERM);
         let ended = self.processes[number].wait().unwrap();
         assert!(ended.success(), "{ended}");
         let address = self.addresses[number];
-        self.processes[number] = self.cluster.gateway(address, &self.token);
+        self.processes[number] = cluster.gateway(address, &self.token);
         eventually("it is healthy again", || is_healthy(address).then_some(()));
     }
 }
@@ -101,7 +99,7 @@ fn nodes(cluster: &Cluster) -> Option<Vec<String>> {
 }
 
 #[test]
-fn no_request_fails_while_a_node_is_drained_gateways_restart_and_the_leader_dies() {
+fn no_request_fails_while_a_node_is_drained_agents_and_gateways_restart_and_the_leader_dies() {
     let Some(server) = Postgres::start() else {
         return;
     };
@@ -143,7 +141,13 @@ fn no_request_fails_while_a_node_is_drained_gateways_restart_and_the_leader_dies
                 );
             };
             goes_on("nothing happens");
-            let drained = nodes(&cluster).unwrap()[0].clone();
+            let mut spread = nodes(&cluster).unwrap();
+            spread.sort();
+            assert_eq!(spread, ["node-1", "node-2"]);
+            cluster.stop_agent(2);
+            goes_on("the agent of one replica is stopped");
+            cluster.restart_agent(2, None);
+            let drained = spread[0].clone();
             let why = ["--reason", "its fans are replaced", "--yes"];
             let drain = [&["nodes", "drain", &drained], &why[..]].concat();
             cluster.cli(&drain).expect(0);
@@ -152,8 +156,11 @@ fn no_request_fails_while_a_node_is_drained_gateways_restart_and_the_leader_dies
                 (nodes.len() == 2 && !nodes.contains(&drained)).then_some(())
             });
             goes_on("a node was drained");
+            cluster.stop_agent(2);
+            cluster.restart_agent(2, None);
+            goes_on("the agent of all replicas was restarted");
             for number in [0, 1] {
-                gateways.restart(number);
+                gateways.restart(&cluster, number);
             }
             goes_on("both gateways were restarted");
             let leader = cluster.leader();
