@@ -7,6 +7,7 @@ import random
 import pytest
 from serving import Server, registered
 
+from engineersofai_platform import _reference, _signature
 from engineersofai_platform.server import csv_rows
 from engineersofai_platform.server.columns import Refused
 from engineersofai_platform.tables import TableError, read_csv
@@ -150,3 +151,11 @@ def test_requests_to_models_without_column_names():
     assert csv_rows.read(b"user,item\n007,1\n", ids, ["user"]).rows == ["007"]
     with pytest.raises(Refused, match="--input-column"):
         csv_rows.read(b"user,item\n007,1\n", ids)
+
+
+def test_a_blank_cell_means_what_it_meant_in_training():
+    import pandas
+
+    trained = pandas.DataFrame({"filled": ["", "EU"] * 50, "gaps": [None, "EU"] * 50, "n": range(100)})
+    signature = csv_rows.with_empty_texts(_signature.describe(trained), _reference.profile(trained))
+    assert csv_rows.read(b"filled,gaps,n\n,,1\n", signature).rows == [{"filled": "", "gaps": None, "n": 1}]

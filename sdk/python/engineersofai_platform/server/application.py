@@ -185,7 +185,8 @@ def _csv(request: Request, model: Model, content: bytes, label: Optional[str] = 
     """The rows of a CSV request; None for any other."""
     if not csv_rows.is_csv(request.headers.get("content-type", "")):
         return None
-    return csv_rows.read(content, model.inputs, request.query_params.getlist("input_column"), label)
+    signature = csv_rows.with_empty_texts(model.inputs, model.reference)
+    return csv_rows.read(content, signature, request.query_params.getlist("input_column"), label)
 
 
 def application(serving: Serving) -> ASGIApp:

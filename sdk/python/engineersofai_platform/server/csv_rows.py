@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple, Optional
 
 from ..tables import files, inference
@@ -44,6 +44,15 @@ def read(
         raise Refused(str(error)) from None
 
 
+def with_empty_texts(inputs: Optional[dict[str, Any]], reference: Optional[dict[str, Any]]) -> Optional[dict[str, Any]]:
+    """Marks the columns in which a blank cell is the empty text: training had that text, and no missing value."""
+    if inputs is None or inputs.get("kind") != "table":
+        return inputs
+    trained = (reference or {}).get("inputs", ())
+    names = {one["name"] for one in trained if "" in one.get("values", ()) and not one["shares"][-1]}
+    return {**inputs, "empty_texts": names}
+
+
 def _read(text: str, inputs: dict[str, Any], selected: Sequence[str], label: Optional[str]) -> CsvRows:
     named = _named_columns(inputs)
     if named and selected:
@@ -60,7 +69,8 @@ def _read(text: str, inputs: dict[str, Any], selected: Sequence[str], label: Opt
             raise Refused(f"line {sheet.lines[labels.index(None)]} of {SOURCE} has no label; add it or remove the row")
     names = names or [name for name in sheet.columns if name != label]
     if named:
-        rows: list[Any] = [dict(zip((one.name for one in taken.values()), row)) for row in _values(sheet, taken)]
+        values = _values(sheet, taken, inputs.get("empty_texts", ()))
+        rows: list[Any] = [dict(zip((one.name for one in taken.values()), row)) for row in values]
     else:
         rows = _unnamed_rows(sheet, names, inputs)
     if unused := [name for name in sheet.columns if name not in names and name != label]:
@@ -143,14 +153,15 @@ def _format(sheet: Sheet, name: str, column: Column) -> Format:
     return Format(kind)
 
 
-def _values(sheet: Sheet, taken: dict[str, Column]) -> list[tuple[Any, ...]]:
+def _values(sheet: Sheet, taken: dict[str, Column], empty_texts: Collection[str] = ()) -> list[tuple[Any, ...]]:
     formats = {name: _format(sheet, name, column) for name, column in taken.items()}
     columns = []
     for name, known in inference.settle(sheet, formats, is_request=True).items():
         cells = sheet.columns[name]
         if known.kind == "text" and taken[name].format is None:
+            blank = "" if taken[name].name in empty_texts or "" in (taken[name].categories or ()) else None
             # The model may have been trained on text with its surrounding spaces.
-            values: list[Any] = [cell or None for cell in cells]
+            values: list[Any] = [cell or blank for cell in cells]
         else:
             values = inference.convert(sheet, name, known)
         if missing := inference.describe_missing(cells, values):
