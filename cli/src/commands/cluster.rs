@@ -22,7 +22,7 @@ use std::time::Duration;
 /// `platform cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// Show coordinators, file replication, disk space and fault tolerance
+    /// Show coordinators, replication and disk space
     Status,
     /// Create a single-use join token, valid for one hour
     #[command(after_help = "\

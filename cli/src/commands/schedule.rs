@@ -1,5 +1,7 @@
 //! `platform schedule`.
 
+mod replacing;
+
 use super::run::args::RunArgs;
 use super::{Outcome, run};
 use crate::client::{Client, escape, with_query};
@@ -242,6 +244,7 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
     }
     let triggers = when.triggers(&args.folder)?;
     let (name, dry_run) = (args.name.clone(), args.dry_run);
+    let folder = args.folder.canonicalize().unwrap_or_default();
     let prepared = run::prepare::prepare(args, true)?;
     let client = &global.client()?;
     let planned = run::plan_with_package(client, printer, prepared).await?;
@@ -264,7 +267,7 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         .iter()
         .find(|old| (&old.tenant, &old.name) == (&checked.tenant, &checked.name));
     if let Some(old) = old {
-        printer.note(&replacement(old, &checked, is_named)?);
+        printer.note(&replacing::check(old, &checked, &folder, is_named)?);
     }
     if dry_run {
         return show(printer, &checked, "nothing was changed");
@@ -272,48 +275,13 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
     if !planned.upload.stored {
         run::send(client, printer, planned.package).await?;
     }
+    replacing::remember(&checked, &folder);
     request.dry_run = false;
     show(
         printer,
         &client.change(Method::PUT, &path, &request).await?,
         "",
     )
-}
-
-/// Says what `new` replaces. Two projects often have the same default name, so another script needs `--name`.
-fn replacement(old: &ScheduleView, new: &ScheduleView, is_named: bool) -> Result<String, Failure> {
-    let script = |schedule: &ScheduleView| {
-        let command = &schedule.spec.command;
-        let file = command
-            .iter()
-            .find(|word| word.ends_with(".py") || word.contains(".py:"));
-        file.or(command.first())
-            .map(|word| word.trim_start_matches("./").to_owned())
-            .unwrap_or_default()
-    };
-    let cron = old
-        .triggers
-        .cron
-        .as_ref()
-        .map(|cron| format!(" at {:?}", cron.expression));
-    let described = format!(
-        "schedule {} of {}, which runs {:?}{}",
-        old.name,
-        old.owner,
-        script(old),
-        cron.unwrap_or_default()
-    );
-    if !is_named && script(old) != script(new) {
-        return Err(
-            Failure::usage(format!("{:?} would replace {described}", script(new))).hint(format!(
-                "keep both with --name OTHER, or replace it with --name {}",
-                old.name
-            )),
-        );
-    }
-    Ok(format!(
-        "this replaces {described}; another project needs its own --name"
-    ))
 }
 
 impl When {

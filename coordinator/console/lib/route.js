@@ -11,7 +11,8 @@ const RENAMED = new Map([["now", "cluster"], ["money", "costs"], ["people", "tea
 /** @param {string} hash @returns {Route} */
 export function parse(hash) {
   const [path, query] = hash.replace(/^#\/?/, "").split(/\?(.*)/s);
-  const [page, ...rest] = (path ?? "").split("/");
+  // MLflow's client prints links of the form `experiments/1/runs/ID`.
+  const [page, ...rest] = (path ?? "").replace(/^experiments\/[^/]*\/?/, "").split("/");
   let id = rest.join("/");
   try {
     id = decodeURIComponent(id);

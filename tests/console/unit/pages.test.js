@@ -80,6 +80,7 @@ test("addresses keep names with slashes, and survive what people type", () => {
   assert.deepEqual([page, id, query.get("tab")], ["runs", "run-1", "log"]);
   assert.equal(parse("").page, "runs");
   assert.deepEqual(["#/now/gpu-1", "#/money", "#/people"].map((hash) => parse(hash).page), ["cluster", "costs", "teams"]);
+  assert.deepEqual(parse("#/experiments/1/runs/run-7"), parse("#/runs/run-7"));
   assert.equal(parse("#/runs/%").id, "%");
   assert.equal(link("compare", { runs: "run-1,run-2" }), "#/compare?runs=run-1,run-2");
 });

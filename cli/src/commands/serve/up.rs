@@ -74,6 +74,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
     args.node.check()?;
     check_loopback("--listen", args.listen)?;
     let data = args.data.unwrap_or_else(|| home.join("data"));
+    reject_coordinator_folder(&data)?;
     let mut held = lock::take(&data)?;
     let data = data.canonicalize().map_err(on_path("open", &data))?;
     let shutdown = stop_on_signal()?;
@@ -163,6 +164,20 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         }
     });
     Ok(exit::DONE)
+}
+
+/// Starting there would show an empty platform next to the real data, as after `cluster restore --data`.
+fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
+    if !data.join("raft").is_dir() || data.join("coordinator").exists() {
+        return Ok(());
+    }
+    let data = data.display();
+    Err(Failure::usage(format!(
+        "{data} is the data folder of a coordinator, not of `platform up`"
+    ))
+    .hint(format!(
+        "move its content to {data}/coordinator, or start: platform coordinator --data {data}"
+    )))
 }
 
 /// A client for whoever started the platform, and the file by which other commands find it.

@@ -62,7 +62,12 @@ fn every_route_of_the_last_release_is_described() {
         .into_iter()
         .map(|(path, methods)| (shape(&path), methods))
         .collect();
-    for (path, methods) in released["routes"].as_object().unwrap() {
+    // MLflow documents its own API. tests/released/check-surface checks that those routes exist.
+    let is_mlflow = |path: &str| {
+        path.starts_with("/api/") || ["/get-artifact", "/health", "/version"].contains(&path)
+    };
+    let routes = released["routes"].as_object().unwrap().iter();
+    for (path, methods) in routes.filter(|(path, _)| !is_mlflow(path)) {
         for method in methods.as_array().unwrap() {
             let method = method.as_str().unwrap();
             let methods = described.get(&shape(path));

@@ -17,6 +17,8 @@ fn another_script_with_the_same_pipeline_name_needs_a_name() {
     schedule(&["churn.py"]).expect(0);
     schedule(&["churn.py"]).expect(0);
     schedule(&["fraud.py"]).expect(2);
+    let other = platform.code("other", &[("churn.py", code)]);
+    schedule(&["-C", other.to_str().unwrap(), "churn.py"]).expect(2);
     let replaced = schedule(&["fraud.py", "--name", "main"]);
     replaced.expect(0);
     assert!(replaced.stderr.contains("churn.py"), "{}", replaced.stderr);
