@@ -2,6 +2,7 @@
 
 mod admission;
 mod agents;
+mod approvals;
 mod arrays;
 mod books;
 mod budgets;
@@ -27,6 +28,7 @@ mod pools;
 mod preemption;
 mod priorities;
 mod replica_memory;
+mod replica_spread;
 mod reports;
 mod roster;
 mod runtimes;
