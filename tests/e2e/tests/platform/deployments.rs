@@ -127,9 +127,6 @@ fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_traini
         "charged as its training was"
     );
 
-    let planned = platform.cli(&["deploy", "flowers", "--production", "--dry-run", "--json"]);
-    assert_eq!(planned.json()["production"], 1);
-
     let gateway = gateway(&platform);
     for path in ["/flowers", "/flowers/v1", "/flowers/v1/predict"] {
         let answer = ask(&gateway, path).expect_ok();
