@@ -2,6 +2,7 @@
 //! `--version` and completion cost nothing.
 
 mod args;
+mod checksum;
 mod client;
 mod commands;
 mod completion;

@@ -8,6 +8,7 @@ import os
 from ._artifacts import clean_name
 from ._asking import Asking, Unanswered
 from ._errors import PlatformError, reason
+from ._journal import sha256_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -72,12 +73,3 @@ def fetch(asking: Asking, file: Artifact, folder: str) -> str:
     finally:
         if os.path.exists(temporary):
             os.unlink(temporary)
-
-
-def sha256_of(path: str) -> str:
-    """Of a file."""
-    digest = hashlib.sha256()
-    with open(path, "rb") as file:
-        for block in iter(lambda: file.read(1024 * 1024), b""):
-            digest.update(block)
-    return digest.hexdigest()

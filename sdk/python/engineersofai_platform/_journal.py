@@ -161,6 +161,11 @@ def _hash_file(path: str, is_growing: Callable[[], bool] = lambda: False) -> tup
     return digest.hexdigest(), size
 
 
+def sha256_of(path: str) -> str:
+    """The SHA-256 of a file."""
+    return _hash_file(path)[0]
+
+
 def _copy_and_hash(source: str, target: str) -> tuple[str, int]:
     """A thread hashes a large copy while it grows: hashing takes as long as copying, and training waits for both."""
     import contextlib

@@ -3,14 +3,13 @@
 //! `backup.json` names the snapshot, the database dump and every file by SHA-256. It is replaced last and atomically, so
 //! an interrupted update leaves the previous backup valid. `blobs` has the layout of a coordinator's file store.
 
-use crate::client::hex;
+use crate::checksum;
 use crate::failure::{Failure, on_path};
 use crate::output::Printer;
 use coordinator::backup::{self, Summary};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader};
+use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 pub const MANIFEST: &str = "backup.json";
@@ -61,15 +60,8 @@ pub fn part_path(folder: &Path, sha256: &str) -> PathBuf {
 
 /// The size of a file, if it can be read and has this hash.
 pub fn intact_size(path: &Path, sha256: &str) -> Option<u64> {
-    let mut file = BufReader::with_capacity(256 << 10, File::open(path).ok()?);
-    let (mut hasher, mut size_bytes) = (Sha256::new(), 0);
-    while let piece @ [_, ..] = file.fill_buf().ok()? {
-        let length = piece.len();
-        hasher.update(piece);
-        size_bytes += length as u64;
-        file.consume(length);
-    }
-    (hex(&hasher.finalize()) == sha256).then_some(size_bytes)
+    let (found, size_bytes) = checksum::hash(path, drop).ok()?;
+    (found == sha256).then_some(size_bytes)
 }
 
 /// Makes everything in a folder durable, with one call for any number of files.

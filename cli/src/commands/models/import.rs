@@ -9,6 +9,7 @@ mod folder;
 mod manifest;
 mod requirements;
 
+use crate::checksum::hash;
 use crate::client::{Client, Payload, escape, hex, random_hex};
 use crate::commands::Outcome;
 use crate::detect::{self, Candidate, Framework};
@@ -25,7 +26,6 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -278,22 +278,6 @@ async fn send(
     }
     bar.finish_and_clear();
     Ok(())
-}
-
-/// Content address and size of a file.
-fn hash(place: &PathBuf, progress: impl Fn(u64)) -> Result<(String, u64), Failure> {
-    let mut file = File::open(place).map_err(on_path("read", place))?;
-    let (mut digest, mut size_bytes) = (Sha256::new(), 0);
-    let mut chunk = vec![0; 1 << 20];
-    loop {
-        let read = file.read(&mut chunk).map_err(on_path("read", place))?;
-        if read == 0 {
-            return Ok((hex(&digest.finalize()), size_bytes));
-        }
-        digest.update(&chunk[..read]);
-        size_bytes += read as u64;
-        progress(read as u64);
-    }
 }
 
 /// The journal of a run outside the platform that does nothing but register the model.

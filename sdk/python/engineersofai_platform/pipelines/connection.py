@@ -12,7 +12,7 @@ import time
 
 from .. import _http, _settings
 from .._errors import PlatformError, say
-from .._files import sha256_of
+from .._journal import sha256_of
 from .results import StoredResult, metrics_of
 from .saving import DEPENDENCIES, DOCUMENT, RESULT_TAG
 from .values import Decoder, Encoder

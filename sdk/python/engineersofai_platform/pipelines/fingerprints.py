@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 
 from .. import _settings
 from .._errors import PlatformError, reason
-from .._journal import _hash_file
+from .._journal import sha256_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -93,14 +93,14 @@ def _of_path(path: str) -> str:
 def _of_file(path: str) -> str:
     about = os.stat(path)
     if about.st_size < REMEMBERED_FROM_BYTES or time.time() - about.st_ctime < SETTLED_SECONDS:
-        return _hash_file(path)[0]
+        return sha256_of(path)
     version = digest(os.path.realpath(path), about.st_ino, about.st_size, about.st_mtime_ns, about.st_ctime_ns)
     note = os.path.join(_settings.cache_folder(), "fingerprints", version)
     with contextlib.suppress(OSError), open(note, encoding="ascii") as file:
         remembered = file.read()
         if len(remembered) == 64:
             return remembered
-    found = _hash_file(path)[0]
+    found = sha256_of(path)
     with contextlib.suppress(OSError):
         os.makedirs(os.path.dirname(note), exist_ok=True)
         with open(note, "w", encoding="ascii") as file:

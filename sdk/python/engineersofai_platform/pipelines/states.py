@@ -11,7 +11,7 @@ import os
 import stat
 
 from .._errors import PlatformError
-from .._journal import _hash_file
+from .._journal import sha256_of
 from . import script
 from .fingerprints import digest
 
@@ -43,7 +43,7 @@ def manifest() -> dict[str, str]:
             if os.path.islink(path):
                 state = LINK + os.path.realpath(path).removeprefix(script.ROOT + os.sep)
             else:
-                state = _hash_file(path)[0] if os.path.isfile(path) else FOLDER
+                state = sha256_of(path) if os.path.isfile(path) else FOLDER
             found[os.path.relpath(path, script.ROOT)] = state
     return found
 
@@ -73,7 +73,7 @@ def _on_disk(kind: str, path: str) -> str:
     about = os.stat(path)
     if stat.S_ISREG(about.st_mode):
         if kind != STATUS and about.st_size <= MAX_HASHED_BYTES:
-            return _hash_file(path)[0]
+            return sha256_of(path)
         return f"{about.st_size}:{about.st_mtime_ns}:{about.st_ctime_ns}"
     if kind == LISTING:
         return digest(*sorted(set(os.listdir(path)) - {"__pycache__"}))
