@@ -15,7 +15,7 @@ const MAX_EXPLAINED: usize = 50;
 pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, ApiError> {
     let [queued, held]: [Vec<RunId>; 2] = app.driver.read(|state| {
         [RunPhase::Queued, RunPhase::Held].map(|phase| {
-            let runs = state.runs().values();
+            let runs = state.live().iter().filter_map(|id| state.runs().get(id));
             let runs = runs.filter(|run| run.phase == phase && identity.may_see(&run.tenant));
             runs.map(|run| run.id).collect()
         })
