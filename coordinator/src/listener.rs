@@ -25,7 +25,7 @@ use tower_layer::Layer as _;
 
 /// Connections that are through and wait to be served.
 const CONNECTIONS_WAITING: usize = 64;
-/// With the default of 16 KiB, which `axum::serve` cannot change, framing costs an upload more CPU time than hashing.
+/// Holds one chunk of an upload. `axum::serve` cannot change the default of 16 KiB.
 const MAX_FRAME_BYTES: u32 = 2 << 20;
 /// Holds several chunks of an upload, so that its sender need not wait for each.
 const WINDOW_BYTES: u32 = 4 << 20;

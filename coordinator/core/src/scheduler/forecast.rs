@@ -1,6 +1,6 @@
 //! What a change would do, found by doing it to a copy: the same commands, the same plans.
 
-use super::outlook::MOST_PLANS_BEFORE;
+use super::outlook::MAX_PLANS_BEFORE;
 use super::{Trial, Waiting, explain};
 use crate::model::{EndKind, PoolName, RunId, RunPhase};
 use crate::state::{Command, Event, Preemption, State};
@@ -21,7 +21,7 @@ pub enum Start {
 /// Plans until a run is placed or nothing more is; `None` if the run does not exist. Free devices do not
 /// answer this: they may be reserved, or go to runs ahead of it.
 pub fn start_of(mut trial: Trial, id: RunId) -> Option<Start> {
-    for _ in 0..MOST_PLANS_BEFORE {
+    for _ in 0..MAX_PLANS_BEFORE {
         let plan = trial.place();
         if plan.placements.is_empty() || plan.places(id) {
             break;

@@ -1,4 +1,4 @@
-//! The temporary file of an upload. Receiving, writing and syncing overlap: one after the other, they take twice as long.
+//! The temporary file of an upload. Receiving, writing and syncing overlap, so that neither network nor disk is idle.
 
 use crate::reserve::DiskReserve;
 use bytes::Bytes;

@@ -18,7 +18,7 @@ use crate::model::{RunId, RunPhase};
 use crate::state::State;
 
 /// Plans made to find out what would be placed anyway, before anything is changed.
-pub(super) const MOST_PLANS_BEFORE: usize = 8;
+pub(super) const MAX_PLANS_BEFORE: usize = 8;
 /// Times at which a plan says to look again that are followed to find who gives way.
 const MOST_LOOKS_AGAIN: usize = 3;
 
@@ -64,7 +64,7 @@ pub fn outlook(state: State, durations: &Durations, id: RunId, now_us: u64) -> O
     let mut trial = Trial::new(state, now_us);
     let mut gives_way = None;
     let mut kept = Vec::new();
-    for _ in 0..MOST_PLANS_BEFORE {
+    for _ in 0..MAX_PLANS_BEFORE {
         let plan = trial.place();
         if plan.placements.is_empty() {
             kept.clone_from(&plan.reservations);
