@@ -56,7 +56,7 @@ pub struct Create {
     /// User or service that it authenticates [default: you]
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Tenant whose quota it uses [default: yours; `default` for a platform administrator with --user]
+    /// Tenant whose quota it uses. For a platform administrator who gives --user: [default: default]. Otherwise yours
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
     /// What it may do
