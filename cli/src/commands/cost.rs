@@ -87,24 +87,28 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
     };
     // Without a given end, "now" is the platform's, whatever this machine's clock says.
     let until_us = (args.month.is_some() || args.until.is_some()).then_some(until_us);
-    if let by @ ("month" | "day") = args.by.as_str() {
-        let tagged: CostReport = client
-            .get(&path(&format!("tag:{by}"), since_us, until_us))
-            .await?;
-        if tagged.rows.iter().any(|row| !row.key.is_empty()) {
+    let mut by = args.by;
+    if means_tag(client, &by, since_us, until_us).await? {
+        // The first release, in which it was always the tag, did not have these options.
+        if args.month.is_some() || args.waste || args.format == CostFormat::Spreadsheet {
+            printer.note(&format!(
+                "grouped by date; for the cost tag `{by}` use --by tag:{by}"
+            ));
+            by = format!("calendar:{by}");
+        } else {
             printer.note(&format!("runs have a cost tag `{by}`, so this is --by tag:{by}; for dates use --by calendar:{by}"));
         }
     }
     if args.waste {
         let report: FromBooks<WasteReport> = client
-            .get(&query("/v1/cost/waste", &args.by, since_us, until_us))
+            .get(&query("/v1/cost/waste", &by, since_us, until_us))
             .await?;
         let text = |paint| views::waste(&report.report, paint);
         let csv = |report: &WasteReport| sheet::csv(&views::waste_sheet(report));
         print_costs(printer, args.format, &report, text, csv, views::waste_sheet)?;
         return Ok(exit::DONE);
     }
-    let path = path(&args.by, since_us, until_us);
+    let path = path(&by, since_us, until_us);
     let report: FromBooks<CostReport> = client.get(&path).await?;
     let text = |paint| views::cost(&report.report, &zone, paint);
     print_costs(
@@ -116,6 +120,30 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
         views::cost_sheet,
     )?;
     Ok(exit::DONE)
+}
+
+/// Whether the coordinator reads `month` or `day` as a cost tag. That depends on its version and on the runs of the period.
+async fn means_tag(
+    client: &Client,
+    by: &str,
+    since_us: u64,
+    until_us: Option<u64>,
+) -> Result<bool, Failure> {
+    if !matches!(by, "month" | "day") {
+        return Ok(false);
+    }
+    let report = async |prefix: &str| {
+        client
+            .get::<CostReport>(&path(&format!("{prefix}:{by}"), since_us, until_us))
+            .await
+    };
+    let is_tagged = report("tag")
+        .await?
+        .rows
+        .iter()
+        .any(|row| !row.key.is_empty());
+    // A coordinator that does not know the prefix returns it unchanged.
+    Ok(is_tagged && report("calendar").await?.by == by)
 }
 
 /// From when until when a report is asked for, in microseconds.

@@ -74,7 +74,7 @@ pub async fn cost(
     let grouping = grouping(&app, &by, window, tenants.as_ref()).await?;
     let (report, currency) = held(&app, grouping, window, tenants.as_ref()).await?;
     let report = CostReport {
-        by,
+        by: by.trim_start_matches("calendar:").to_owned(),
         since_us,
         until_us,
         rows: report.rows().iter().map(row).collect(),

@@ -68,7 +68,7 @@ pub async fn waste(
         )
     };
     let report = WasteReport {
-        by,
+        by: by.trim_start_matches("calendar:").to_owned(),
         since_us,
         until_us,
         currency,
