@@ -179,7 +179,7 @@ pub(crate) struct Supervisor {
     ends: HashMap<Key, CancellationToken>,
     standing: Standing,
     /// Drained members that no session has been told of.
-    drained: Vec<Key>,
+    drained: BTreeSet<Key>,
     /// Ended members of which something is still to be sent.
     unsent: BTreeSet<Key>,
     visitors: Visitors,
@@ -221,7 +221,7 @@ impl Supervisor {
             readers: HashMap::new(),
             ends: HashMap::new(),
             standing,
-            drained: Vec::new(),
+            drained: BTreeSet::new(),
             unsent: BTreeSet::new(),
             visitors: Visitors::default(),
             log_keeper,
@@ -454,7 +454,7 @@ impl Supervisor {
             }
             Event::Relay(RelayEvent::Drained(key)) => {
                 self.unsent.remove(&key);
-                self.drained.push(key);
+                self.drained.insert(key);
                 self.tell_drained();
             }
             Event::Relay(RelayEvent::Checkpointed { key, at_us }) => {

@@ -12,6 +12,11 @@ impl Supervisor {
         self.hello_is_true = true;
         self.devices.told_images = None;
         let held = self.core.hello();
+        // The new session reports these ends again, and the coordinator then waits for their uploads. The message that the
+        // uploads are complete may have been lost with the previous session, or have gone to another leader.
+        let ended = held.iter().filter(|report| report.state == State::Ended);
+        let uploaded = ended.filter(|report| !self.unsent.contains(&report.key));
+        self.drained.extend(uploaded.map(|report| report.key));
         let held = held
             .into_iter()
             .map(|report| self.to_wire(report))
@@ -92,7 +97,7 @@ impl Supervisor {
     /// Says which ended members have everything stored; without a session it waits for the next.
     pub(super) fn tell_drained(&mut self) {
         if let Some(outbound) = &self.outbound {
-            for key in self.drained.drain(..) {
+            for key in std::mem::take(&mut self.drained) {
                 outbound.send(Up::Drained(wire::Drained {
                     key: Some(convert::key_to_wire(key)),
                 }));
