@@ -133,9 +133,13 @@ fn report(
         without_tenant(actor).strip_prefix("user:") == Some(user.as_str())
             && tenant_of(actor).is_none_or(|tenant| command.concerns(state, user, &tenant))
     };
-    remaining.retain(|token| {
-        token.holds(now_us) && token.created_by.as_deref().is_some_and(is_the_person)
-    });
+    remaining.retain(|token| token.holds(now_us));
+    let open_invitations = remaining
+        .iter()
+        .filter(|token| token.role == Role::Invitation && token.tenant == *tenant)
+        .map(|token| view(app, state, token))
+        .collect();
+    remaining.retain(|token| token.created_by.as_deref().is_some_and(is_the_person));
     let runs = state.live().iter().filter_map(|id| state.runs().get(id));
     let runs = runs.filter(|run| {
         identity.may_see(&run.tenant) && command.concerns(state, &run.user, run.users_tenant())
@@ -159,6 +163,7 @@ fn report(
             .into_iter()
             .map(|token| view(app, state, token))
             .collect(),
+        open_invitations,
         remaining_runs: runs.map(|run| run.id.to_string()).collect(),
         single_sign_on: state.account(user).is_ok(),
         dry_run,

@@ -554,6 +554,8 @@ pub struct AccessRevoked {
     pub schedules: Vec<String>,
     /// Tokens that stay valid: those from the person's invitations, and those created as a platform administrator.
     pub remaining_tokens: Vec<TokenView>,
+    /// Other people's invitations to the tenant. The person can join again under another name with any link that they have.
+    pub open_invitations: Vec<TokenView>,
     /// The person's runs that have not ended. They continue, without access to the API.
     pub remaining_runs: Vec<String>,
     /// Whether the person uses single sign-on, and can log in again until the provider disables them.

@@ -68,6 +68,7 @@ pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> Str
     };
     let (result, verb) = match revoked.dry_run {
         true => ("would lose access; nothing was changed", "would be"),
+        false if !revoked.open_invitations.is_empty() => ("was removed, but can rejoin", "are"),
         false => ("no longer has access", "are"),
     };
     let mut parts = vec![format!("{} of {} {result}\n", revoked.user, revoked.tenant)];
@@ -83,6 +84,12 @@ pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> Str
         (
             "These tokens came from them and stay valid; check who holds each".to_owned(),
             table(&revoked.remaining_tokens),
+        ),
+        (
+            "They can join again under another name with any of these invitations.\n\
+             Revoke each that they may have seen, with `platform tokens revoke ID`"
+                .to_owned(),
+            table(&revoked.open_invitations),
         ),
         (
             "These runs continue until they end or you cancel them".to_owned(),

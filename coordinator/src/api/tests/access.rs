@@ -111,11 +111,15 @@ async fn removing_a_person_ends_tokens_invitations_and_schedules() {
         .await,
         400
     );
+    let path = "/v1/people/newcomer/access?dry_run=true";
+    let report = platform.json("DELETE", path, admin, &Value::Null).await;
+    assert_eq!(report["open_invitations"][0]["role"], "invitation");
     for dry_run in [true, false] {
         let path = format!("/v1/people/lea/access?tenant=nlp&dry_run={dry_run}");
         let report = platform.json("DELETE", &path, admin, &Value::Null).await;
         assert_eq!(report["tokens"].as_array().unwrap().len(), 5);
         assert_eq!(report["remaining_tokens"][0]["user"], "newcomer");
+        assert_eq!(report["open_invitations"], json!([]));
         for secret in [&lea.secret, &bot, &nested] {
             assert_eq!(works(&platform, secret).await, dry_run);
         }
