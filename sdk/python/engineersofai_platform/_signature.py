@@ -18,6 +18,8 @@ MOST_CATEGORIES = 1000
 MOST_VALUES = 1000
 # Key in a DataFrame's `attrs` for the CSV format of each column; see `tables.Table.example`.
 FORMATS = "platform.formats"
+# Likewise for the names of the columns that the model ignores.
+UNUSED = "platform.unused"
 
 # Polars' names of types, as the pandas types that a served model is given.
 _POLARS = {
@@ -42,7 +44,9 @@ def describe(value: Any) -> dict[str, Any]:
         columns = [_column(name, value[name]) for name in value.columns]
         formats = getattr(value, "attrs", {}).get(FORMATS, {})
         for column in columns:
-            if column["name"] in formats:
+            if column["name"] in getattr(value, "attrs", {}).get(UNUSED, ()):
+                column.update(dtype="object", holds="anything", optional=True)
+            elif column["name"] in formats:
                 column["format"] = formats[column["name"]]
         return {"kind": "table", "columns": columns}
     if hasattr(value, "dtype") and hasattr(value, "shape"):

@@ -97,6 +97,12 @@ def test_what_pandas_writes_as_json_comes_back():
     assert list(back["when"])[0] == table["when"][0] and list(back["born"]) == list(table["born"])
 
 
+@pytest.mark.parametrize("dtype", ["object", "string", "category"])
+def test_nan_is_a_missing_text(dtype):
+    described = _signature.describe(pandas.DataFrame({"city": pandas.Series(["ulm"], dtype=dtype)}))
+    assert inputs.arrange([{"city": float("nan")}], described)["city"].isna().all()
+
+
 @pytest.mark.parametrize("value", [7, 7.5, True, ["a"], {"a": 1}])
 def test_text_is_text(value):
     for example in (["ulm", None], pandas.array(["ulm"], dtype="string")):

@@ -110,8 +110,9 @@ def main() -> None:
 
         # Drift can only be told from the distribution of at least 100 rows.
         reference = train_x if len(train_x) >= 100 else None
+        example = table.example(example, unused=list(features.unused_))
         version = run.register_model(
-            model, config["project_name"], example=table.example(example), reference=reference
+            model, config["project_name"], example=example, reference=reference
         )
         print(f"registered {version.name} version {version.version or 'pending'}")
 

@@ -225,6 +225,9 @@ class Column:
 
     def read(self, value: Any, row: int) -> Any:
         """The value as the model is given it."""
+        # pandas marks a missing value of any type as NaN, and Python's json module sends it as such.
+        if value != value and self._takes_missing:
+            value = None
         if self.format is not None:
             try:
                 value = self.format.parse_json(value)

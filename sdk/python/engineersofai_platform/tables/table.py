@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Optional, Union
 
 from .._errors import reason
-from .._signature import FORMATS
+from .._signature import FORMATS, UNUSED
 from . import files, inference
 from .cells import is_plain_number
 from .files import Sheet, TableError
@@ -38,9 +38,13 @@ class Table:
             }
         )
 
-    def example(self, rows: Any) -> Any:
-        """Rows of `to_pandas()` for `register_model(example=...)`: the model then reads requests like this file."""
+    def example(self, rows: Any, unused: Sequence[str] = ()) -> Any:
+        """Rows of `to_pandas()` for `register_model(example=...)`: the model then reads requests like this file.
+
+        Columns named in `unused` are optional in requests, and are not monitored for drift.
+        """
         rows = rows.copy()
+        rows.attrs[UNUSED] = list(unused)
         rows.attrs[FORMATS] = {
             name: {**asdict(known), "missing": sorted(known.missing)} for name, known in self.formats.items()
         }
