@@ -85,8 +85,13 @@ fn every_type_of_a_request_or_response_is_described() {
     let schemas = document["components"]["schemas"].as_object().unwrap();
     // The first is a wrapper whose fields the reports have themselves, the second a file.
     let other = ["FromBooks", "FileList"];
-    for file in std::fs::read_dir(TYPES).unwrap() {
-        let text = read_to_string(file.unwrap().path()).unwrap();
+    let mut paths = vec![std::path::PathBuf::from(TYPES)];
+    while let Some(path) = paths.pop() {
+        if let Ok(entries) = path.read_dir() {
+            paths.extend(entries.map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        let text = read_to_string(path).unwrap();
         let names = text.lines().filter_map(|line| {
             let rest = line.strip_prefix("pub struct ")?;
             rest.split(|letter: char| !letter.is_alphanumeric()).next()

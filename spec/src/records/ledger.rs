@@ -1,6 +1,6 @@
 //! What leaves the replicated state for the books: ledger rows and audit entries, in an outbox.
 
-use super::{
+use crate::{
     AuditEntry, Decision, DeviceId, ModelName, NodeName, PoolName, RunId, TenantName, UserName,
     cost_micro, gpu_milli_us,
 };

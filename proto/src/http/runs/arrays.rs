@@ -1,6 +1,6 @@
 //! Arrays and sweeps: many runs of one specification, submitted and shown as one.
 
-use super::RunSpec;
+use crate::http::RunSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Schedules, and alerts.
 
-use super::runs::RunSpec;
+use crate::http::RunSpec;
 use platform_spec::Triggers;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 //! admission are functions of state and time, so the inputs of a decision are the log itself and nothing
 //! of them is copied.
 
-use super::{DeviceId, NodeName, RunId, TenantName};
+use crate::{DeviceId, NodeName, RunId, TenantName};
 use serde::{Deserialize, Serialize};
 
 /// One decision about one run.

@@ -1,9 +1,9 @@
 //! The Gregorian calendar, in integers: budgets run by its weeks and months, and prices begin on its days.
 //!
-//! It has no leap seconds. [`Zone`](super::Zone) moves it to the platform's time zone.
+//! It has no leap seconds. [`Zone`](crate::Zone) moves it to the platform's time zone.
 
 /// Microseconds in a day.
-pub const DAY_US: u64 = 24 * super::HOUR_US;
+pub const DAY_US: u64 = 24 * crate::HOUR_US;
 /// The last moment that is told as a date: the end of the year 9999.
 const LAST_DAY: u64 = 2_932_896;
 
@@ -76,14 +76,10 @@ impl std::fmt::Display for Date {
     }
 }
 
-/// A moment as people write it: `2027-01-01 08:30 UTC`, the time left out at midnight.
-pub fn utc_text(at_us: u64) -> String {
-    super::Zone::default().text(at_us)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::utc_text;
 
     #[test]
     fn every_day_until_2400_follows_the_one_before_and_leads_back_to_its_moment() {

@@ -1,6 +1,6 @@
 //! Deployments of registered models, their releases and approvals.
 
-use super::ArtifactView;
+use crate::http::ArtifactView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! How the log, the audit and what they leave behind name a user: `user:ana@nlp`, for users of two tenants may have one
 //! name. Until the feature level `ACTORS_LEVEL` it was `user:ana`, and what was written then stays.
 
-use super::{TenantName, UserName};
+use crate::{TenantName, UserName};
 
 /// The actor of what the leader does by itself.
 pub const LEADER: &str = "leader";

@@ -1,6 +1,6 @@
 //! Sign-on through an OpenID Connect provider: settings, logins and accounts.
 
-use super::TokenCreated;
+use crate::http::TokenCreated;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,6 @@
 //! Pipelines, their steps, and where a model came from.
 
-use super::runs::RunView;
-use super::tracking::ArtifactView;
+use crate::http::{ArtifactView, RunView};
 use platform_spec::{DataSource, StepOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

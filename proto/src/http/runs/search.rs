@@ -1,6 +1,6 @@
 //! Searches and counts over all runs, so that no client draws conclusions from one page.
 
-use super::{RunView, TrackedRun};
+use crate::http::{RunView, TrackedRun};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Runs of a period, for simulations.
 
-use super::runs::RunSpec;
+use crate::http::RunSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 //! Coordinators may have different time zone databases, and must still agree on when a budget's month ends. So the leader
 //! looks the offsets up once, the log carries them, and every day and month is computed from this table.
 
-use super::{DAY_US, Date};
+use crate::{DAY_US, Date};
 use serde::{Deserialize, Serialize};
 
 /// A time zone. The default is UTC.
@@ -78,4 +78,9 @@ impl Zone {
             format!("{date} {:02}:{:02} {name}", minutes / 60, minutes % 60)
         }
     }
+}
+
+/// A moment as people write it: `2027-01-01 08:30 UTC`, the time left out at midnight.
+pub fn utc_text(at_us: u64) -> String {
+    Zone::default().text(at_us)
 }

@@ -6,58 +6,22 @@
 //! Requests refuse unknown fields (`deny_unknown_fields`), so that a misspelt override is never silently ignored.
 //! Responses accept them, because a server may be newer than its client.
 
-mod adoption;
-mod arrays;
-mod audit;
-mod books;
-mod budgets;
+mod access;
 mod cluster;
-mod decisions;
-mod deployments;
-mod finance;
-mod history;
-mod nodes;
-mod notifications;
+mod costs;
 pub mod number;
-mod outlook;
-mod people;
-mod pipelines;
-mod routes;
 mod runs;
-mod schedules;
-mod search;
-mod sessions;
-mod settings;
-mod sign_on;
+mod serving;
 mod support;
 mod tracking;
-mod waste;
 
-pub use adoption::*;
-pub use arrays::*;
-pub use audit::*;
-pub use books::*;
-pub use budgets::*;
+pub use access::*;
 pub use cluster::*;
-pub use decisions::*;
-pub use deployments::*;
-pub use finance::*;
-pub use history::*;
-pub use nodes::*;
-pub use notifications::*;
-pub use outlook::*;
-pub use people::*;
-pub use pipelines::*;
-pub use routes::*;
+pub use costs::*;
 pub use runs::*;
-pub use schedules::*;
-pub use search::*;
-pub use sessions::*;
-pub use settings::*;
-pub use sign_on::*;
+pub use serving::*;
 pub use support::*;
 pub use tracking::*;
-pub use waste::*;
 
 pub use platform_spec::checkpoints::{CheckpointView, ResumeView};
 pub use platform_spec::outputs::{

@@ -1,6 +1,6 @@
 //! Requests for help, buddies, and the platform team's calendar.
 
-use super::{CalendarEntry, Explanation};
+use crate::http::{CalendarEntry, Explanation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,0 +1,15 @@
+//! Tenants, credentials and the audit log.
+
+mod audit;
+mod secrets;
+mod sessions;
+mod sso;
+mod tenants;
+mod tokens;
+
+pub use audit::*;
+pub use secrets::*;
+pub use sessions::*;
+pub use sso::*;
+pub use tenants::*;
+pub use tokens::*;

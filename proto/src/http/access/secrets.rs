@@ -1,0 +1,32 @@
+//! Secrets of a tenant.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A value for a secret. No request returns it.
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SecretRequest {
+    /// The value, at most 32 KiB.
+    pub value: String,
+}
+
+/// A secret, without its value.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SecretView {
+    /// Name of the secret.
+    pub name: String,
+    /// Tenant whose runs may read it.
+    pub tenant: String,
+    /// When its value was set.
+    pub set_us: u64,
+    /// Who set it, for example `user:ana@nlp`.
+    pub set_by: String,
+}
+
+/// The secrets of a tenant.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SecretList {
+    /// Secrets, by name.
+    pub secrets: Vec<SecretView>,
+}

@@ -1,0 +1,56 @@
+//! The cost report.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Costs of a period, grouped by a key.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CostReport {
+    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run`, `month`, `day` or the key of a
+    /// cost tag.
+    pub by: String,
+    /// Start of the period.
+    pub since_us: u64,
+    /// End of the period.
+    pub until_us: u64,
+    /// Groups, highest cost first. Months and days are in order of time.
+    pub rows: Vec<CostRow>,
+    /// Sum of all groups.
+    pub total: CostRow,
+    /// The same costs by GPU model and price.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rates: Vec<CostRate>,
+    /// Currency, as an ISO 4217 code.
+    pub currency: String,
+    /// Whether some of the runs used simulated GPUs.
+    pub simulated: bool,
+}
+
+/// Costs of one group.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CostRow {
+    /// Value of the key. Empty: runs without the key.
+    pub key: String,
+    /// Number of runs.
+    pub runs: u64,
+    /// GPU time in microseconds: the share of each GPU multiplied by the time it was held.
+    pub gpu_us: u64,
+    /// Cost in millionths of the currency.
+    pub cost_micro: u64,
+    /// The same cost in the currency, as an exact decimal: `12.500000`.
+    #[serde(default)]
+    pub cost: String,
+}
+
+/// Costs at one price of one GPU model.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CostRate {
+    /// GPU model.
+    pub gpu_model: String,
+    /// Price of a GPU-hour, in millionths of the currency.
+    pub price_micro: u64,
+    /// GPU time in microseconds.
+    pub gpu_us: u64,
+    /// Cost in millionths of the currency.
+    pub cost_micro: u64,
+}

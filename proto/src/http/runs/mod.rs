@@ -1,0 +1,21 @@
+//! Runs, and the arrays, pipelines and schedules that start them.
+
+mod arrays;
+mod decisions;
+mod estimates;
+mod history;
+mod lifecycle;
+mod pipelines;
+mod schedules;
+mod search;
+mod spec;
+
+pub use arrays::*;
+pub use decisions::*;
+pub use estimates::*;
+pub use history::*;
+pub use lifecycle::*;
+pub use pipelines::*;
+pub use schedules::*;
+pub use search::*;
+pub use spec::*;
