@@ -1,8 +1,7 @@
 //! What the gateway asks the coordinator: the table, who a token speaks for; and what it tells it.
 
-use crate::core::{Caller, Verdict, merge};
-use crate::shared::Shared;
-use crate::{GatewayConfig, GatewayError, certificate, meters};
+use crate::core::{Caller, Verdict};
+use crate::{GatewayConfig, GatewayError};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -12,23 +11,17 @@ use platform_proto::http::{
     REPLICA_END_WAIT_MS, ROUTES_WAIT_MS, RenewalAnswer, RenewalRequest, ReplicaEnd, RouteTable,
     TrafficReport, Whoami,
 };
-use platform_transport::{Connector, SERVER_NAME, connector, plain_config, root_cause};
+use platform_transport::{Connector, connector, root_cause};
+use platform_transport::{SERVER_NAME, plain_config};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// A coordinator that restarts is found again within this.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// A token that is refused is refused until a person acts.
-const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 /// An unchanged table is answered after its wait; whoever says nothing for so much longer is dead.
 const ROUTES_WITHIN: Duration = Duration::from_millis(ROUTES_WAIT_MS + 10_000);
 /// A caller waits for this answer, and a follower may have to find its leader first.
 const WHOAMI_WITHIN: Duration = Duration::from_secs(2);
 const REPLICA_END_WITHIN: Duration = Duration::from_millis(REPLICA_END_WAIT_MS + 1_000);
 const REPORT_WITHIN: Duration = Duration::from_secs(5);
-const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// A hundred thousand replicas.
 const LARGEST_ANSWER_BYTES: usize = 32 << 20;
 
@@ -174,7 +167,7 @@ impl Coordinator {
         }
     }
 
-    async fn routes(&self, after: Option<u64>) -> Result<RouteTable, CallError> {
+    pub async fn routes(&self, after: Option<u64>) -> Result<RouteTable, CallError> {
         let after = after.map(|index| format!("?after={index}"));
         let path = format!("/v1/routes{}", after.unwrap_or_default());
         let body = self
@@ -218,7 +211,7 @@ impl Coordinator {
         serde_json::from_slice(&asked.await?).map_err(|error| CallError::Silent(error.to_string()))
     }
 
-    async fn report(&self, report: &TrafficReport) -> Result<(), CallError> {
+    pub async fn report(&self, report: &TrafficReport) -> Result<(), CallError> {
         let body =
             serde_json::to_vec(report).map_err(|error| CallError::Silent(error.to_string()))?;
         self.ask(
@@ -230,85 +223,5 @@ impl Coordinator {
         )
         .await?;
         Ok(())
-    }
-}
-
-/// Keeps to the newest table until told to stop. While nobody answers, the last one holds.
-pub async fn follow(shared: Arc<Shared>, stops: CancellationToken) {
-    // Before it has one, the replicas of other machines are out of reach.
-    let certified = certificate::get(&shared);
-    if stops.run_until_cancelled(certified).await.is_none() {
-        return;
-    }
-    let (mut after, mut pause) = (None, FIRST_PAUSE);
-    loop {
-        let asked = shared.coordinator.routes(after);
-        let Some(answered) = stops.run_until_cancelled(asked).await else {
-            return;
-        };
-        match answered {
-            Ok(table) => {
-                pause = FIRST_PAUSE;
-                if after != Some(table.index) {
-                    tracing::info!(
-                        index = table.index,
-                        models = table.models.len(),
-                        "a new table"
-                    );
-                    after = Some(table.index);
-                    shared.follow(table);
-                    continue;
-                }
-            }
-            Err(error) => {
-                // Once for each outage, or a night of it fills the log.
-                if pause == FIRST_PAUSE {
-                    tracing::warn!(%error, "no table from the coordinator; requests go by the last one");
-                }
-                pause = match error {
-                    CallError::Refused { status, .. } if status.is_client_error() => REFUSED_PAUSE,
-                    _ => (pause * 2).min(LONGEST_PAUSE),
-                };
-            }
-        }
-        if stops
-            .run_until_cancelled(tokio::time::sleep(pause))
-            .await
-            .is_none()
-        {
-            return;
-        }
-    }
-}
-
-/// Tells each second what was seen, and once more at the end.
-pub async fn report(shared: Arc<Shared>, stops: CancellationToken) {
-    let mut untold = Vec::new();
-    let mut turns = tokio::time::interval(REPORT_EVERY);
-    turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        let is_last = stops.run_until_cancelled(turns.tick()).await.is_none();
-        let (counts, settled, ways) = {
-            let mut routing = shared.routing();
-            (routing.take_counts(), routing.settled(), routing.ways())
-        };
-        ways.iter().for_each(|lines| lines.close_idle());
-        meters::publish(&counts);
-        merge(&mut untold, counts.iter().map(crate::core::Counted::told));
-        if let Some(routes) = settled {
-            let report = TrafficReport {
-                gateway: shared.name.clone(),
-                url: shared.url.clone(),
-                routes,
-                versions: std::mem::take(&mut untold),
-            };
-            if let Err(error) = shared.coordinator.report(&report).await {
-                tracing::debug!(%error, "the traffic is told again with the next");
-                untold = report.versions;
-            }
-        }
-        if is_last {
-            return;
-        }
     }
 }

@@ -8,126 +8,33 @@
 //!
 //! Deliberately lacks upgrades and HTTP/2 without TLS: a prediction is one request and one answer.
 
-mod bodies;
-mod certificate;
-mod connection;
+mod config;
+mod control;
 mod coordinator;
 pub mod core;
-mod door;
-mod identifying;
-mod lines;
-mod meters;
-mod outgoing;
+mod error;
+mod metrics;
 mod proxy;
-mod refusals;
-mod shared;
-mod threads;
-mod trials;
-mod under_way;
-mod wakeups;
+mod rejection;
+mod runtime;
+mod server;
+mod state;
+mod upstream;
 
 use crate::coordinator::Coordinator;
-use crate::shared::Shared;
-use crate::threads::Threads;
+pub use config::{GatewayConfig, check_address};
+use control::{certificate, routes, traffic};
+pub use error::GatewayError;
 pub use platform_transport::Certificate;
+use proxy::probes;
+use runtime::threads::Threads;
+use server::{connection, listener};
+use state::Shared;
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-/// How a gateway runs.
-#[derive(Debug, Clone)]
-pub struct GatewayConfig {
-    /// Where to listen; loopback only, but with a certificate.
-    pub listen: SocketAddr,
-    /// Where the coordinator answers; several of a cluster are separated by commas.
-    pub coordinator_url: String,
-    /// Certificate of the cluster's authority, PEM, where the coordinator answers by TLS.
-    pub authority: Option<String>,
-    /// Token of role `gateway`.
-    pub token: String,
-    /// Where people reach it, when that is not the address that it listens on.
-    pub public_url: Option<String>,
-    /// What callers are shown, where they come by TLS.
-    pub certificate: Option<Certificate>,
-    /// Requests that each tenant may send a second; absent: as many as it likes.
-    pub requests_per_second: Option<NonZeroU32>,
-    /// Largest body of a request.
-    pub largest_body_bytes: u64,
-    /// Requests in progress at once; more are refused. By default as many as there can be connections, which only
-    /// HTTP/2 can exceed.
-    pub most_requests: u32,
-    /// A connection is closed when its caller has neither sent a request nor read an answer for so long.
-    pub quiet_for: Duration,
-    /// A replica that says nothing for so long has failed.
-    pub answer_within: Duration,
-    /// How long to serve on after the stop signal, for whoever chooses gateways by `GET /healthz` to notice.
-    pub linger: Duration,
-    /// How long requests that are under way then may take to end.
-    pub stop_within: Duration,
-}
-
-impl GatewayConfig {
-    /// With the usual bounds.
-    pub fn new(listen: SocketAddr, coordinator_url: String, token: String) -> Self {
-        Self {
-            listen,
-            coordinator_url,
-            authority: None,
-            token,
-            public_url: None,
-            certificate: None,
-            requests_per_second: None,
-            largest_body_bytes: 64 << 20,
-            most_requests: door::most_connections(),
-            quiet_for: Duration::from_secs(60),
-            answer_within: Duration::from_secs(60),
-            linger: Duration::ZERO,
-            stop_within: Duration::from_secs(30),
-        }
-    }
-}
-
-/// Why a gateway does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum GatewayError {
-    /// Others could read tokens on their way.
-    #[error(
-        "{address} is not on loopback, and without a certificate tokens would be sent in the clear"
-    )]
-    NotLoopback {
-        /// Asked for.
-        address: SocketAddr,
-    },
-    /// The port is taken, or not ours.
-    #[error("cannot listen on {address}: {source}")]
-    Listen {
-        /// Asked for.
-        address: SocketAddr,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// It cannot be asked at all.
-    #[error("the coordinator at {url} cannot be asked: {why}")]
-    Coordinator {
-        /// Given.
-        url: String,
-        /// Why.
-        why: String,
-    },
-    /// It does not belong to its key, or is none.
-    #[error("the certificate cannot be shown: {0}")]
-    Certificate(#[from] platform_transport::TransportError),
-    /// The process may have no more threads or files.
-    #[error("cannot start the gateway's threads: {0}")]
-    Threads(std::io::Error),
-    /// The kernel gave no randomness.
-    #[error("no random name: {0}")]
-    Randomness(getrandom::Error),
-}
 
 /// A gateway that is serving.
 #[derive(Debug)]
@@ -135,18 +42,6 @@ pub struct Gateway {
     /// Where it listens.
     pub address: SocketAddr,
     serves: JoinHandle<()>,
-}
-
-/// Whether a gateway may listen there.
-///
-/// # Errors
-///
-/// Others could read tokens on their way.
-pub fn check_address(address: SocketAddr, has_certificate: bool) -> Result<(), GatewayError> {
-    if has_certificate || address.ip().is_loopback() {
-        return Ok(());
-    }
-    Err(GatewayError::NotLoopback { address })
 }
 
 /// Starts a gateway; it takes connections when this returns, and requests wait until it knows what is served.
@@ -178,12 +73,12 @@ pub async fn start(
     let ends = CancellationToken::new();
     let loops = [
         tokio::spawn(certificate::renew(Arc::clone(&shared), ends.clone())),
-        tokio::spawn(coordinator::follow(Arc::clone(&shared), ends.clone())),
-        tokio::spawn(coordinator::report(Arc::clone(&shared), ends.clone())),
-        tokio::spawn(trials::run(Arc::clone(&shared), shutdown.clone())),
+        tokio::spawn(routes::follow(Arc::clone(&shared), ends.clone())),
+        tokio::spawn(traffic::report(Arc::clone(&shared), ends.clone())),
+        tokio::spawn(probes::run(Arc::clone(&shared), shutdown.clone())),
     ];
     let serves = tokio::spawn(async move {
-        door::serve(listener, tls, &threads, shared, shutdown).await;
+        listener::serve(listener, tls, &threads, shared, shutdown).await;
         ends.cancel();
         // The threads end last: a loop may use a connection to the coordinator that one of them has opened.
         for part in loops {

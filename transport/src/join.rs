@@ -1,6 +1,8 @@
 //! How a newcomer gets its certificate: by a join token, which names the cluster's authority.
 
-use crate::{Connector, Request, TransportError, connector, joining_config, root_cause};
+use crate::error::TransportError;
+use crate::tls::{Request, joining_config};
+use crate::{Connector, connector, root_cause};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};

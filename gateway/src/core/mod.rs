@@ -5,27 +5,27 @@
 //! since any moment; whoever asks holds the lock.
 
 mod activity;
-mod address;
-mod allowance;
-mod callers;
 mod headers;
 mod health;
-mod repeating;
+mod path;
+mod probes;
+mod rate_limit;
+mod retry;
+mod round_robin;
 mod routing;
-mod shares;
+mod token_cache;
 mod traffic;
-mod trials;
 
 pub use activity::{Activity, Mark};
-pub use address::Asked;
-pub use allowance::Allowance;
-pub use callers::{Caller, Callers, Known, TokenHash, Verdict};
 pub use headers::{
     Origin, REQUEST_ID, from_http2, numbered_request_id, request_id, to_caller, to_replica,
 };
 pub use health::Heard;
-pub use repeating::{Failure, may_be_repeated};
+pub use path::Asked;
+pub use rate_limit::Allowance;
+pub use retry::{Failure, may_be_repeated};
 pub use routing::{Ending, NoWay, Routing, Ticket, Tried, Way};
+pub use token_cache::{Caller, Callers, Known, TokenHash, Verdict};
 pub use traffic::{Counted, merge};
 
 /// Microseconds of a second.

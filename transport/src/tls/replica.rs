@@ -1,7 +1,9 @@
 //! The way to a replica on another machine: its node answers for it, and the name that TLS asks for says which.
 
-use crate::verifier::{Judge, Judged};
-use crate::{Identity, Party, Subject, TransportError, provider};
+use super::crypto::provider;
+use super::verifier::{Judge, Judged};
+use super::{Identity, Party, Subject};
+use crate::error::TransportError;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier as _};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

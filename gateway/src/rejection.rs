@@ -1,9 +1,9 @@
 //! What the gateway answers itself: the platform's one shape of errors, with the value, what is allowed and
 //! what to do.
 
-use crate::bodies::{Answer, BodyError};
 use crate::core::{Asked, Failure, NoWay};
-use crate::meters;
+use crate::metrics;
+use crate::upstream::request_body::BodyError;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use platform_proto::http::ErrorBody;
@@ -209,10 +209,10 @@ impl Refusal {
     }
 
     /// The answer.
-    pub fn answer(self) -> Response<Answer> {
-        meters::refused(self.status);
+    pub fn answer(self) -> Response<Bytes> {
+        metrics::refused(self.status);
         let body = serde_json::to_vec(&self.body).unwrap_or_default();
-        let mut answer = Response::new(Answer::Whole(Bytes::from(body)));
+        let mut answer = Response::new(Bytes::from(body));
         *answer.status_mut() = self.status;
         let headers = answer.headers_mut();
         headers.insert(

@@ -1,10 +1,11 @@
 //! Asks quiet versions that are on trial for the example that they were registered with.
 
-use crate::bodies::{Answer, Sent};
+use super::in_flight::UnderWay;
+use super::response_body::Answer;
 use crate::core::{Failure, Way};
-use crate::lines::{Lines, Unanswered};
-use crate::shared::Shared;
-use crate::under_way::UnderWay;
+use crate::state::Shared;
+use crate::upstream::pool::{Lines, Unanswered};
+use crate::upstream::request_body::Sent;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::BodyExt as _;

@@ -1,8 +1,9 @@
 //! The certificate that nodes of a cluster are shown, so that they let the gateway to their replicas.
 
 use crate::coordinator::CallError;
-use crate::shared::Shared;
-use platform_transport::{Identity, LIFETIME, Request, TransportError};
+use crate::state::Shared;
+use platform_transport::TransportError;
+use platform_transport::{Identity, LIFETIME, Request};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;

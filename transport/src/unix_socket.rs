@@ -4,6 +4,7 @@
 //! use itself (a container engine's, say), and have whoever calls it speak there with its own rights. So the
 //! path is looked at first, and what was looked at is what is connected to.
 
+use crate::error::causes;
 use rustix::fs::{FileType, Mode, OFlags, fstat, open};
 use std::error::Error;
 use std::io;
@@ -27,23 +28,6 @@ pub async fn connect_locally(path: &Path) -> io::Result<UnixStream> {
         return Err(io::Error::new(io::ErrorKind::ConnectionRefused, why));
     }
     UnixStream::connect(format!("/proc/self/fd/{}", place.as_raw_fd())).await
-}
-
-/// An error and what caused it, the last cause last.
-pub fn causes<'a>(
-    error: &'a (dyn Error + 'static),
-) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    let mut next = Some(error);
-    std::iter::from_fn(move || {
-        let now = next?;
-        next = now.source();
-        Some(now)
-    })
-}
-
-/// The last cause of an error, which says most: those before it often only say that there is one.
-pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    causes(error).last().unwrap_or(error)
 }
 
 /// Whether a request to such a socket surely was not begun: the kernel says so of one whose other end closed before

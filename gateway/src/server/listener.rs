@@ -1,9 +1,10 @@
 //! The port: who comes in, by TLS or on this machine, and how everybody leaves when the gateway does.
 
-use crate::connection::Connection;
+use super::connection::Connection;
+use crate::config::most_connections;
 use crate::core::Origin;
-use crate::shared::Shared;
-use crate::threads::{self, Threads};
+use crate::runtime::threads::Threads;
+use crate::state::Shared;
 use http::HeaderValue;
 use platform_transport::Strangers;
 use std::io;
@@ -18,12 +19,6 @@ use tokio_util::sync::CancellationToken;
 
 /// What was sent before the door closed is still read.
 const LAST_WORDS: Duration = Duration::from_millis(100);
-/// Files that are no connection of a caller or its replica.
-const OTHER_FILES: u64 = 128;
-/// Files of a runtime: for polling, for being woken, for signals.
-const FILES_OF_A_THREAD: u64 = 4;
-/// Each costs some 20 KiB.
-const MOST_CONNECTIONS: u64 = 20_000;
 /// When the process has no more files to open, new callers wait for others to leave.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -65,16 +60,6 @@ pub async fn serve(
     }
     // Requests by HTTP/2 have tasks of their own, which end just after their connection.
     shared.until_no_requests().await;
-}
-
-/// How many callers can be served at once: each may need a line to a replica, and without one the replica
-/// would be blamed.
-pub fn most_connections() -> u32 {
-    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let files = files.current.unwrap_or(u64::MAX);
-    let others = OTHER_FILES + FILES_OF_A_THREAD * threads::count() as u64;
-    let most = (files.saturating_sub(others) / 2).clamp(1, MOST_CONNECTIONS);
-    u32::try_from(most).unwrap_or(u32::MAX)
 }
 
 struct Room<'a> {

@@ -1,9 +1,9 @@
 //! Where each request goes: the newest table, and what is under way by it and by older ones.
 
 use super::health::{Heard, Others, Standing, pick};
+use super::probes::Seen;
 use super::traffic::Counted;
-use super::trials::Seen;
-use super::{Asked, shares};
+use super::{Asked, round_robin};
 use platform_proto::http::{ModelRoute, ReplicaRoute, RouteTable, VersionRoute};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -505,7 +505,7 @@ impl<R: Clone> Model<R> {
         }
         let turn = match asked {
             Some(_) => None,
-            None => shares::next(self.versions.iter_mut().map(|version| shares::Share {
+            None => round_robin::next(self.versions.iter_mut().map(|version| round_robin::Share {
                 weight: match version.is_served && version.has_untried(&tried.replicas) {
                     true => version.route.weight_percent,
                     false => 0,

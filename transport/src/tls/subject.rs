@@ -77,6 +77,9 @@ impl Subject {
     }
 }
 
+/// The name for which clients ask, whatever the address.
+pub const SERVER_NAME: &str = "coordinator.platform.internal";
+
 #[cfg(test)]
 mod tests {
     use super::*;

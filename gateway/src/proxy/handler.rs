@@ -1,16 +1,17 @@
 //! One request: who calls, who answers, and whom else to ask when that fails.
 
-use crate::bodies::{Answer, Sent};
+use super::auth::identify;
+use super::in_flight::UnderWay;
+use super::probes;
+use super::response_body::Answer;
 use crate::core::{
     Asked, Failure, NoWay, Origin, REQUEST_ID, Ticket, Tried, Way, from_http2, may_be_repeated,
     request_id, to_caller, to_replica,
 };
-use crate::identifying::identify;
-use crate::lines::{Answered, Lines, Unanswered};
-use crate::refusals::Refusal;
-use crate::shared::Shared;
-use crate::trials;
-use crate::under_way::UnderWay;
+use crate::rejection::Refusal;
+use crate::state::Shared;
+use crate::upstream::pool::{Answered, Lines, Unanswered};
+use crate::upstream::request_body::Sent;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
@@ -56,7 +57,7 @@ pub async fn answer(
         true => Ok(health(shared)),
         false => Exchange::begin(shared, origin, stranger, &parts, &id, body).await,
     };
-    let mut answer = answered.unwrap_or_else(Refusal::answer);
+    let mut answer = answered.unwrap_or_else(|refusal| refusal.answer().map(Answer::Whole));
     // Keeps a value that never recurs out of the compression table of HTTP/2.
     id.set_sensitive(true);
     answer.headers_mut().entry(REQUEST_ID).or_insert(id);
@@ -143,7 +144,7 @@ impl<'a> Exchange<'a> {
                 request.headers_mut().clone_from(like.headers());
                 request
             };
-            trials::ask(&shared, way, body, request).await;
+            probes::ask(&shared, way, body, request).await;
         });
     }
 

@@ -1,17 +1,18 @@
 //! Connections to replicas, each driven by the request that uses it: no request waits for another thread to
 //! be woken, and it is known how far each one got.
 
-use crate::bodies::{BodyError, BrokenOff, Progress, Sent};
+use super::request_body::{BodyError, Progress, Sent};
 use crate::core::Failure;
-use crate::threads;
-use crate::wakeups::Wakeups;
+use crate::runtime::threads;
+use crate::runtime::wakeups::Wakeups;
 use bytes::Bytes;
 use http::{Request, Response};
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{self, Connection, SendRequest};
 use hyper_util::rt::TokioIo;
-use platform_transport::{Identity, causes, replica_config, replica_name, was_left_unread};
+use platform_transport::{Identity, replica_config, replica_name};
+use platform_transport::{causes, was_left_unread};
 use std::future::poll_fn;
 use std::io;
 use std::path::PathBuf;
@@ -354,3 +355,8 @@ fn broken(mut failure: TrySendError<Request<Sent>>, is_of_this_machine: bool) ->
         false => Failure::NoAnswer,
     })
 }
+
+/// The replica broke off in the middle of its answer.
+#[derive(Debug, thiserror::Error)]
+#[error("the replica broke off in the middle of its answer")]
+pub struct BrokenOff;

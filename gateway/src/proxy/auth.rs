@@ -1,8 +1,8 @@
 //! Who calls: the token is looked up here, and asked for at the coordinator where it is not known.
 
 use crate::core::{Caller, Known, TokenHash};
-use crate::refusals::Refusal;
-use crate::shared::Shared;
+use crate::rejection::Refusal;
+use crate::state::Shared;
 use http::{HeaderMap, HeaderValue, header};
 use std::sync::Arc;
 

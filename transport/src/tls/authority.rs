@@ -1,8 +1,8 @@
 //! The cluster's own certificate authority.
 
-use crate::replica::REPLICA_NAMES;
-use crate::subject::Party;
-use crate::{SERVER_NAME, Subject, TransportError, fingerprint};
+use super::replica::REPLICA_NAMES;
+use super::{Party, SERVER_NAME, Subject, fingerprint};
+use crate::error::TransportError;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
@@ -76,7 +76,7 @@ impl Authority {
         let key = KeyPair::from_pem(key_pem)?;
         Ok(Self {
             certificate_pem: certificate_pem.to_owned(),
-            certificate_der: crate::identity::one_certificate(certificate_pem)?.to_vec(),
+            certificate_der: super::identity::one_certificate(certificate_pem)?.to_vec(),
             key_pem: key_pem.to_owned(),
             issuer: Issuer::from_ca_cert_pem(certificate_pem, key)?,
         })

@@ -3,8 +3,8 @@
 use crate::GatewayConfig;
 use crate::coordinator::Coordinator;
 use crate::core::{Allowance, Asked, Callers, Routing, Way, numbered_request_id};
-use crate::lines::{Endpoint, Lines};
-use crate::refusals::Refusal;
+use crate::rejection::Refusal;
+use crate::upstream::pool::{Endpoint, Lines};
 use http::HeaderValue;
 use platform_proto::http::RouteTable;
 use platform_transport::Identity;

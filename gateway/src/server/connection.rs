@@ -1,10 +1,10 @@
 //! One connection of a caller, by HTTP/1.1 or HTTP/2: its limits, and when it is closed.
 
+use super::tracked_body::{Outgoing, Tracker};
 use crate::core::{Activity, Mark, Origin};
-use crate::outgoing::{Outgoing, Tracker};
-use crate::proxy;
-use crate::shared::Shared;
-use crate::wakeups::when_woken;
+use crate::proxy::handler;
+use crate::runtime::wakeups::when_woken;
+use crate::state::Shared;
 use http::{HeaderValue, Request, Response, Version, header};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -170,7 +170,7 @@ impl Connection {
     ) -> Result<Response<Outgoing>, Infallible> {
         let version = request.version();
         let wait = self.tracker.wait();
-        let mut answer = proxy::answer(&self.shared, &self.origin, &self.stranger, request).await;
+        let mut answer = handler::answer(&self.shared, &self.origin, &self.stranger, request).await;
         if self.shared.leaves() {
             if version == Version::HTTP_2 {
                 self.closes.cancel();

@@ -1,8 +1,9 @@
 //! An answer on its way to the caller. It records in the connection's [`Activity`] whether it waits for the replica or
 //! for the caller.
 
-use crate::bodies::{Answer, BrokenOff};
 use crate::core::{Activity, Mark};
+use crate::proxy::response_body::Answer;
+use crate::upstream::pool::BrokenOff;
 use bytes::{Buf, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;

@@ -1,6 +1,6 @@
 //! Servers that are trusted by a rule of our own. What they sign is checked as TLS wants it.
 
-use crate::provider;
+use super::crypto::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

@@ -1,6 +1,8 @@
 //! What a party proves itself with: its key and certificate, renewed in place.
 
-use crate::{SERVER_NAME, Subject, TransportError, provider};
+use super::crypto::provider;
+use super::{SERVER_NAME, Subject};
+use crate::error::TransportError;
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -1,7 +1,7 @@
 //! A request at a replica, from the moment it is sent: however it ends, the routing learns of it.
 
 use crate::core::{Ending, Failure, Heard, Ticket};
-use crate::shared::Shared;
+use crate::state::Shared;
 use http::StatusCode;
 use std::sync::Arc;
 

@@ -1,0 +1,7 @@
+//! Handles one request: authenticates it, forwards it to a replica, and retries it where that is safe.
+
+mod auth;
+pub(crate) mod handler;
+pub(crate) mod in_flight;
+pub(crate) mod probes;
+pub(crate) mod response_body;

@@ -1,0 +1,5 @@
+//! Accepts and serves callers' connections.
+
+pub(crate) mod connection;
+pub(crate) mod listener;
+mod tracked_body;
