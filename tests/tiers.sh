@@ -8,7 +8,7 @@ DEFAULT_E2E=(
   roles::
   checkpoints::a_retry_and_a_new_run_resume
   outputs::every_written_file
-  cluster::every_acknowledged_run_survives_the_kill_of_each_leader
+  replication::every_acknowledged_run_survives_the_kill_of_each_leader
   deployments::a_registered_model_is_tried_staged_and_served
 )
 
@@ -26,6 +26,6 @@ LONG_SEEDS=a_thousand_seeds_keep_every_invariant
 LONG_TENSORFLOW=frameworks::a_network_of_tensorflow
 LONG_UPGRADE=upgrade::a_cluster_is_upgraded
 # Not ignored: without CRASH_SEED=all it tries only one fifth of the crash points.
-CRASH_MATRIX=crashes::an_agent_that_dies_anywhere
+CRASH_MATRIX=agent_crashes::an_agent_that_dies_anywhere
 # The commits from which the long tier upgrades a cluster.
 RELEASES=(aa1ee43 a4bea99)

@@ -9,7 +9,7 @@
 //! [`ReplicaConfig::pinned_election_ticks`]). What it deliberately lacks: the log on disk, the wire
 //! between members, and time.
 
-mod appends;
+mod batching;
 mod codec;
 pub mod files;
 mod log;

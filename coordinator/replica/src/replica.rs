@@ -1,6 +1,6 @@
 //! The replica: one `RawNode`, one `State`, and who waits for which log index.
 
-use crate::appends::join_appends;
+use crate::batching::join_appends;
 use crate::codec::{CodecError, decode_entry, encode_entry};
 use crate::log::MemoryLog;
 use crate::membership::{GroupStatus, MemberStatus, MembershipChange, Role};

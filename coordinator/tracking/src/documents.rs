@@ -3,10 +3,10 @@
 //! What a document says is the API's business. It changes by a function from what is there to what is to be there, which
 //! nothing can come between.
 
-use crate::change::Outcome;
 use crate::database::{Transaction, column, placeholders, record};
 use crate::error::TrackingError;
 use crate::store::Tracking;
+use crate::store::change::Outcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

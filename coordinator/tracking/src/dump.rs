@@ -4,10 +4,10 @@
 //! The format is JSON Lines: the schema version; for each table its name and columns, then one array per row; and last
 //! the number of rows, without which the dump is truncated. Binary values are hexadecimal.
 
-use crate::blobs::unhex;
 use crate::database::{Database, SCHEMA_VERSION, Transaction, Value, column, tables};
 use crate::error::TrackingError;
-use crate::store::{Tracking, closed};
+use crate::store::Tracking;
+use crate::store::handle::closed;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use futures::stream::BoxStream;
@@ -54,7 +54,7 @@ impl Column {
             ("bigint" | "integer", number) => number.as_i64()?.into(),
             ("boolean", Json::Bool(flag)) => flag.into(),
             ("boolean", number) => (number.as_i64()? != 0).into(),
-            ("blob" | "bytea", Json::String(digits)) => unhex(&digits)?.into(),
+            ("blob" | "bytea", Json::String(digits)) => hex::decode(digits).ok()?.into(),
             _ => return None,
         })
     }

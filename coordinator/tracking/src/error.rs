@@ -1,6 +1,5 @@
 //! Errors of the tracking store, with the messages that users see.
 
-use crate::database::Database;
 use sqlx::migrate::MigrateError;
 
 /// Why a call to the tracking store failed. A failed call has stored nothing.
@@ -74,7 +73,7 @@ pub enum TrackingError {
 
 impl TrackingError {
     /// Adds the name of the database to the message.
-    pub(crate) fn of(self, database: &Database) -> Self {
+    pub(crate) fn of(self, database: impl std::fmt::Display) -> Self {
         match self {
             Self::Unavailable(why) => Self::Unavailable(format!("{database}: {why}")),
             Self::Unusable(why) => Self::Unusable(format!("{database}: {why}")),

@@ -3,10 +3,10 @@
 //! Pure: no database. A line that is wrong but carries its sequence becomes a record that says so, and
 //! never blocks the good ones behind it; a line without a sequence refuses the whole call.
 
-use crate::MAX_KEYS_PER_RUN;
 use crate::error::TrackingError;
+use crate::limits::MAX_KEYS_PER_RUN;
+use crate::metrics::points::Point;
 use crate::names::{check_key, check_model, check_not_log, check_path, is_sha256, is_tracked_run};
-use crate::points::Point;
 use crate::views::Artifact;
 use platform_spec::checkpoints::Shard;
 use platform_spec::journal::{LONGEST_RECORD_BYTES, sequence_of, too_long};

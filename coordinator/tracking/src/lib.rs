@@ -15,68 +15,46 @@
 //! what a transaction reads to write it again it has locked before. Scheduling never waits for anything in
 //! here.
 
+mod accounting;
 mod adoption;
-mod append;
-mod audit;
 mod blobs;
-mod change;
 mod checkpoints;
-mod cost;
 mod database;
-mod decisions;
-mod details;
+mod disk_reserve;
 mod documents;
 mod dump;
-mod edits;
 mod error;
-mod export;
-mod gaps;
 mod journal;
+mod limits;
+mod metrics;
 mod names;
-mod off_platform;
-mod outputs;
-mod points;
-mod reads;
-mod references;
 mod registry;
-mod reserve;
+mod runs;
 pub mod search;
-mod series;
 mod store;
-mod traffic;
 mod views;
-mod visibility;
 mod writer;
 
+pub use accounting::audit::AuditFilter;
+pub use accounting::cost::{CostBy, CostReport, CostTotal};
+pub use accounting::decisions::KeptDecision;
+pub use accounting::gaps::BooksGap;
+pub use accounting::off_platform::OffPlatformTotal;
 pub use adoption::{LoggedRun, Milestones, OffPlatformHours};
-pub use audit::AuditFilter;
 pub use blobs::{BlobError, BlobId, BlobStore, Inventory, Stored, blob_id, hex};
-pub use cost::{CostBy, CostReport, CostTotal};
 pub use database::Database;
-pub use decisions::KeptDecision;
-pub use details::RunDetails;
+pub use disk_reserve::{DiskReserve, DiskSpace};
 pub use documents::{Document, Edits, Which};
 pub use dump::check_dump;
-pub use edits::{Batch, NewRun, RunChange};
 pub use error::TrackingError;
-pub use gaps::BooksGap;
+pub use limits::{MAX_CALL_BYTES, MAX_KEYS_PER_RUN, MAX_NAME_BYTES, MAX_SERIES_POINTS};
+pub use metrics::points::{CHUNK_POINTS, Point};
 pub use names::{check_not_log, check_path, is_sha256, is_tracked_run};
-pub use off_platform::OffPlatformTotal;
-pub use points::{CHUNK_POINTS, Point};
 pub use registry::NewVersion;
-pub use reserve::{DiskReserve, DiskSpace};
+pub use runs::details::RunDetails;
+pub use runs::edits::{Batch, NewRun, RunChange};
 pub use store::{Numbering, Tracking};
 pub use views::{
     Appended, Artifact, Author, Latest, ModelVersion, Past, Progress, Referrer, RegisteredModel,
     Registration, RunSummary, Series, TrackedRun,
 };
-
-/// Most bytes of a metric's, parameter's or tag's name.
-pub const MAX_NAME_BYTES: usize = 250;
-/// Most metric names of one run.
-pub const MAX_KEYS_PER_RUN: usize = 10_000;
-/// Most bytes of one call of [`Tracking::append_journal`]. Senders stop at 4 MiB; the double leaves
-/// room for one largest record behind others.
-pub const MAX_CALL_BYTES: usize = 8 << 20;
-/// Most points that one read of a series returns.
-pub const MAX_SERIES_POINTS: usize = 100_000;

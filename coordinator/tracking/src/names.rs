@@ -1,7 +1,7 @@
 //! Grammar of what journals and callers name. A name is checked where it enters, and is then known to
 //! be harmless in a path, a URL and a terminal.
 
-use crate::MAX_NAME_BYTES;
+use crate::limits::MAX_NAME_BYTES;
 
 /// Whether `text` is a SHA-256 as it is written everywhere here: 64 lower-case hexadecimal digits.
 pub fn is_sha256(text: &str) -> bool {

@@ -5,8 +5,8 @@ use crate::database::{Transaction, column};
 use crate::documents::now_us;
 use crate::error::TrackingError;
 use crate::store::Tracking;
+use crate::store::requests::MODELS;
 use crate::views::{Artifact, Author, Registration};
-use crate::writer::MODELS;
 
 /// A version of a model that somebody registers by the API.
 #[derive(Debug, Clone, PartialEq)]

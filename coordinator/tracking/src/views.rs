@@ -1,6 +1,6 @@
 //! What reads answer with. Plain values; the coordinator's API turns them into its own.
 
-use crate::points::Point;
+use crate::metrics::points::Point;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -179,4 +179,20 @@ pub struct ModelVersion {
     pub manifest: serde_json::Value,
     /// Files, the manifest included.
     pub files: Vec<Artifact>,
+}
+
+/// A parameter as MLflow writes it: text as it is, and scalars as Python prints them.
+pub fn plain_param(value: &serde_json::Value) -> String {
+    match value {
+        serde_json::Value::String(text) => text.clone(),
+        serde_json::Value::Bool(true) => "True".to_owned(),
+        serde_json::Value::Bool(false) => "False".to_owned(),
+        serde_json::Value::Null => "None".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// The same for a parameter as it is stored.
+pub(crate) fn param_text(json: &str) -> String {
+    serde_json::from_str(json).map_or_else(|_| json.to_owned(), |value| plain_param(&value))
 }

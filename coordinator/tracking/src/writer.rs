@@ -4,15 +4,17 @@
 //! others in its transaction. A database error fails them all: none of them is acknowledged, and each
 //! sender still has its lines.
 
-use crate::append;
-use crate::change::Change;
+use crate::accounting::export;
 use crate::database::{Connection, Database};
 use crate::error::TrackingError;
-use crate::export;
 use crate::journal::{Body, Record};
 use crate::names::is_tracked_run;
+use crate::runs::append;
+use crate::store::Tracking;
+use crate::store::requests::{BOOKS, Change, MODELS, Write};
 use crate::views::{Appended, Author, Past};
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use platform_spec::OutboxRecord;
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -23,32 +25,13 @@ use tokio::time::Instant;
 /// Writes committed together at most: enough to share one sync between all that wait on a busy
 /// platform, few enough that the first does not wait for long.
 const GROUP: usize = 64;
+/// Writes that may wait for the writer; the limit on pending bytes is reached first.
+const PENDING_WRITES: usize = 256;
+/// Run ids that a slow listener of [`Tracking::changed`] may lag behind before it is told that it
+/// missed some.
+const CHANGED_BACKLOG: usize = 1024;
 /// How often a database that is away is asked for.
 const CONNECT_AGAIN: Duration = Duration::from_secs(1);
-/// What is locked to number a version of a model, and to write to the books.
-pub(crate) const MODELS: &str = "models";
-const BOOKS: &str = "books";
-
-pub(crate) enum Write {
-    Append(Append),
-    Export {
-        records: Vec<OutboxRecord>,
-        reply: oneshot::Sender<Result<u64, TrackingError>>,
-    },
-    Change(Box<dyn Change>),
-    Close {
-        reply: oneshot::Sender<()>,
-    },
-}
-
-pub(crate) struct Append {
-    pub run: String,
-    pub author: Author,
-    pub writer: String,
-    pub records: Vec<Record>,
-    pub past: Past,
-    pub reply: oneshot::Sender<Result<Appended, TrackingError>>,
-}
 
 /// What to tell whom once the transaction is on disk.
 enum Answer {
@@ -295,16 +278,49 @@ async fn commit(
     Ok(())
 }
 
+impl Tracking {
+    /// Opens the store, creating it or bringing its schema up to date.
+    ///
+    /// A PostgreSQL that does not answer yet is no error: calls fail as
+    /// [`TrackingError::Unavailable`] until it does.
+    pub fn open(database: &Database) -> BoxFuture<'_, Result<Self, TrackingError>> {
+        // In a box: whoever awaits it would compile all of it anew.
+        Box::pin(async move {
+            let (connection, outage) = match database.connect().await {
+                Ok(connection) => (Some(connection), None),
+                Err(error) if database.may_come_back(&error) => {
+                    tracing::warn!(%error, "the platform starts without its tracking store, and goes on asking for it");
+                    (None, Some(error))
+                }
+                Err(error) => return Err(error),
+            };
+            let (outage, watched) = watch::channel(outage);
+            let (writes, waiting) = mpsc::channel(PENDING_WRITES);
+            let (changed, _) = broadcast::channel(CHANGED_BACKLOG);
+            let writer = Writer {
+                database: database.clone(),
+                connection,
+                outage,
+                changed: changed.clone(),
+            };
+            tokio::spawn(writer.run(waiting));
+            Ok(Self::new(database.readers(), watched, writes, changed))
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use crate::{Tracking, TrackingError};
+    use crate::TrackingError;
+    use crate::store::Tracking;
     use bytes::Bytes;
     use sqlx::ConnectOptions;
     use sqlx::sqlite::SqliteConnectOptions;
     use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-    use super::{Append, Appended, Author, Past, Write, Writer};
+    use super::{Appended, Author, Past, Write, Writer};
     use crate::database::{Commits, Connection, Database};
+    use crate::store::requests::Append;
 
     fn ana() -> Author {
         Author {

@@ -2,12 +2,12 @@
 //! behind one that borrows, no room taken that is kept. Who starts in a later pool is judged in those before
 //! as if it waited there.
 
-use crate::books::Books;
-use crate::claims::{Claims, judge_kept_room};
-use crate::placements::{Placed, why_not};
-use crate::room::Ask;
-use crate::tree::Tree;
-use crate::{Violation, turns};
+use crate::allocations::{Books, Placed};
+use crate::eligibility::why_not;
+use crate::fit::Ask;
+use crate::preemptors::{Claims, judge_kept_room};
+use crate::quota_tree::Tree;
+use crate::{Violation, ordering};
 use coordinator_core::model::{NodeName, PoolName, Run, RunId, RunPhase, TenantName};
 use coordinator_core::scheduler::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
 use coordinator_core::state::State;
@@ -32,7 +32,7 @@ pub fn judge(
         }
         let open = pools_open(run, placed, claims);
         for (choice, pool) in run.spec.pools().enumerate().take(open) {
-            turns::judge(state, run, (choice, pool), placed, violations);
+            ordering::judge(state, run, (choice, pool), placed, violations);
             if shapes_waiting(state, run, (choice, pool)) < MOST_LINES_REFUSED {
                 let waiting = (state, plan, placed, claims);
                 let ask = Ask::of(run, state.policy()).in_pool(pool);
@@ -60,7 +60,7 @@ fn pools_open(run: &Run, placed: &Placed<'_>, claims: &Claims<'_>) -> usize {
 
 /// Whether a run waits, and nothing holds it back.
 pub fn may_start(state: &State, run: &Run) -> bool {
-    run.phase == RunPhase::Queued && !crate::is_held(state, run)
+    run.phase == RunPhase::Queued && !crate::eligibility::is_held(state, run)
 }
 
 /// What makes two runs of a tenant equal but for their priority.

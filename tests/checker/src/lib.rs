@@ -12,27 +12,28 @@
 //! their turns, which of several possible victims is the cheapest, and what is foretold of a run or spent of
 //! a budget, for which it takes the state's word.
 
-mod books;
-mod claims;
+mod allocations;
 mod completeness;
-mod levels;
+mod eligibility;
+mod fit;
+mod matching;
+mod ordering;
 mod placements;
 mod preemptions;
-mod promises;
-mod room;
-mod seats;
+mod preemptors;
+mod quota_tree;
+mod reservations;
+mod time_sharing;
 mod topology;
-mod tree;
-mod turns;
 mod violation;
 
 pub use violation::Violation;
 
-use books::Books;
-use claims::Claims;
+use allocations::Books;
 use coordinator_core::model::Run;
 use coordinator_core::scheduler::Plan;
 use coordinator_core::state::State;
+use preemptors::Claims;
 
 /// Everything that is wrong with a plan made for this state at this time; empty: it is right.
 pub fn judge(state: &State, plan: &Plan, now_us: u64) -> Vec<Violation> {
@@ -47,15 +48,7 @@ pub fn judge(state: &State, plan: &Plan, now_us: u64) -> Vec<Violation> {
     };
     let claims = Claims::of(state, &placed.with_claimants_alone(state), &has_started);
     preemptions::judge(state, &placed.books, plan, &claims, now_us, &mut violations);
-    promises::judge(state, plan, &placed.books, now_us, &mut violations);
+    reservations::judge(state, plan, &placed.books, now_us, &mut violations);
     completeness::judge(state, plan, &placed, &claims, &mut violations);
     violations
-}
-
-/// Whether a run that waits may not start yet, whatever is free: its back-off is not over, or a budget
-/// that it draws on is spent.
-fn is_held(state: &State, run: &Run) -> bool {
-    run.held_until_us
-        .is_some_and(|at_us| at_us > state.time_us())
-        || state.is_stopped(&run.tenant, &run.spec)
 }

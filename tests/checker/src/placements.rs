@@ -1,38 +1,14 @@
 //! Every placement beside what is held and what the plan gave before it.
 
-use crate::books::Books;
-use crate::room::Ask;
-use crate::tree::{Standing, Tree};
-use crate::{Claims, Violation, topology};
-use coordinator_core::model::{DeviceDescription, PoolName, Run, RunId, RunPhase, TenantName};
+use crate::allocations::{Books, Placed};
+use crate::eligibility::why_not;
+use crate::fit::Ask;
+use crate::preemptors::Claims;
+use crate::{Violation, topology};
+use coordinator_core::model::{DeviceDescription, Run, RunPhase, TenantName};
 use coordinator_core::scheduler::Plan;
 use coordinator_core::state::{Placement, State};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// What is held once the placements are made.
-pub struct Placed<'a> {
-    pub books: Books<'a>,
-    /// Runs that were given devices, and whether they borrow.
-    pub runs: BTreeMap<RunId, bool>,
-    /// In which of the pools that they name, counted from 0.
-    pub choices: BTreeMap<RunId, usize>,
-}
-
-impl<'a> Placed<'a> {
-    /// What is held when those who have a claim were given devices and nobody else was yet.
-    pub fn with_claimants_alone(&self, state: &State) -> Books<'a> {
-        let has_claim = |run: &RunId| state.runs().get(run).is_some_and(|run| run.has_claim);
-        let others = self.runs.keys().filter(|run| !has_claim(run));
-        self.books.without(others)
-    }
-
-    /// Whether a run was given devices in this pool.
-    pub fn is_in(&self, run: &Run, pool: &PoolName) -> bool {
-        self.choices
-            .get(&run.id)
-            .is_some_and(|choice| run.spec.pools().nth(*choice) == Some(pool))
-    }
-}
 
 /// Which of its run's pools a placement is in, by its first node; the first where it is in none of them.
 fn choice(state: &State, run: &Run, placement: &Placement) -> usize {
@@ -70,7 +46,7 @@ pub fn judge<'a>(
             violations.push(Violation::PlacedTwice { run: run.id });
             continue;
         }
-        if crate::is_held(state, run) {
+        if crate::eligibility::is_held(state, run) {
             violations.push(Violation::Held { run: run.id });
         }
         judge_form(run, placement, violations);
@@ -176,75 +152,6 @@ fn judge_standing(
         Err(violation) => {
             violations.push(violation);
             true
-        }
-    }
-}
-
-/// Whether a run may hold what it asks, by `used` for guarantees and ceilings and by `granted` for
-/// what is kept; and if it may, whether it borrows.
-pub fn why_not(
-    state: &State,
-    run: &Run,
-    ask: &Ask<'_>,
-    books: &Books<'_>,
-    used: UsedOf<'_>,
-    granted: UsedOf<'_>,
-) -> Result<bool, Violation> {
-    let Some(pool) = ask.pool() else {
-        return Ok(false);
-    };
-    let mut borrows = false;
-    for model in ask.meters(state) {
-        let tree = Tree::new(state.tenants(), pool, model);
-        let used = |name: &TenantName| used(model, name);
-        let granted = |name: &TenantName| granted(model, name);
-        let idle_milli = books.idle_milli(pool, model);
-        borrows |= why_not_by(&tree, run, ask.total_milli(), idle_milli, &used, &granted)?;
-    }
-    Ok(borrows)
-}
-
-/// What tenants hold, of one model or of all.
-pub type UsedOf<'u> = &'u dyn Fn(Option<&str>, &TenantName) -> u64;
-
-fn why_not_by(
-    tree: &Tree<'_>,
-    run: &Run,
-    asked_milli: u64,
-    idle_milli: u64,
-    used: &dyn Fn(&TenantName) -> u64,
-    granted: &dyn Fn(&TenantName) -> u64,
-) -> Result<bool, Violation> {
-    match tree.standing(&run.tenant, asked_milli, used) {
-        Standing::Guaranteed => Ok(false),
-        Standing::OverLimit {
-            tenant,
-            used_milli,
-            limit_milli,
-        } => Err(Violation::OverLimit {
-            run: run.id,
-            tenant,
-            used_milli,
-            asked_milli,
-            limit_milli,
-        }),
-        Standing::Borrows(borrowed_milli) if !run.spec.preemptible => {
-            Err(Violation::BorrowsForGood {
-                run: run.id,
-                borrowed_milli,
-            })
-        }
-        Standing::Borrows(_) => {
-            let kept_milli = tree.kept_from_milli(&run.tenant, granted);
-            if kept_milli > 0 && asked_milli + kept_milli > idle_milli {
-                return Err(Violation::NotLent {
-                    run: run.id,
-                    asked_milli,
-                    idle_milli,
-                    kept_milli,
-                });
-            }
-            Ok(true)
         }
     }
 }

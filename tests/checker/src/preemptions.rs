@@ -1,12 +1,13 @@
 //! Who is stopped for whom: by what right, not too early, and never in vain.
 
-use crate::books::Books;
+use crate::allocations::Books;
 use crate::completeness::reserved_from;
-use crate::placements::why_not;
-use crate::room::Ask;
-use crate::seats::Seats;
-use crate::tree::Tree;
-use crate::{Claims, Violation, levels};
+use crate::eligibility::why_not;
+use crate::fit::Ask;
+use crate::matching::Seats;
+use crate::preemptors::Claims;
+use crate::quota_tree::Tree;
+use crate::{Violation, time_sharing};
 use coordinator_core::model::{NodeName, Run, RunId, RunPhase, TenantName};
 use coordinator_core::scheduler::Plan;
 use coordinator_core::state::{Preemption, State};
@@ -160,9 +161,9 @@ fn why_no_move(
         Ask::of(mover, state.policy()),
     );
     let member_milli = asks.devices() * asks.share_milli();
-    let why = if levels::compare_across(state, claimant, mover, now_us).is_none() {
+    let why = if time_sharing::compare_across(state, claimant, mover, now_us).is_none() {
         "its pool moves no runs"
-    } else if !levels::may_restart(state, mover) {
+    } else if !time_sharing::may_restart(state, mover) {
         "it has no checkpoint"
     } else if mover.spec.nodes > 1 || holds.total_milli() >= member_milli {
         "it is no smaller than a member of the other"
@@ -193,8 +194,8 @@ fn why_no_right<'a>(
         let (asks, holds) = (claimant.spec.priority, victim.spec.priority);
         let may = asks > holds
             || asks == holds
-                && levels::may_restart(state, victim)
-                && levels::compare(state, claimant, victim, now_us) == Some(Ordering::Less);
+                && time_sharing::may_restart(state, victim)
+                && time_sharing::compare(state, claimant, victim, now_us) == Some(Ordering::Less);
         return (!may).then(|| format!("priority {asks} against {holds}"));
     }
     let pool = claimant.spec.pool.as_ref()?;
@@ -228,7 +229,7 @@ fn why_no_right<'a>(
         staying(model, name) + more.sum::<u64>()
     };
     let (owner, borrower) = (&claimant.tenant, &victim.tenant);
-    let by_level = levels::compare_across(state, claimant, victim, now_us);
+    let by_level = time_sharing::compare_across(state, claimant, victim, now_us);
     let mut why = None;
     for ask in Ask::ways(state, claimant) {
         let meters = ask.meters(state);
@@ -242,7 +243,7 @@ fn why_no_right<'a>(
                     (borrower, back_milli),
                     &|name| with_claims(*by, name),
                     &|name| staying(*by, name),
-                    by_level == Some(Ordering::Less) && levels::may_restart(state, victim),
+                    by_level == Some(Ordering::Less) && time_sharing::may_restart(state, victim),
                 )
         });
         if claimant.spec.preemptible && makes_even && by_level != Some(Ordering::Greater) {

@@ -2,8 +2,8 @@
 //! as few racks as hold it, or, where it asks for that, in as many as there are.
 
 use crate::Violation;
-use crate::books::Books;
-use crate::room::Ask;
+use crate::allocations::Books;
+use crate::fit::Ask;
 use coordinator_core::model::{DeviceDescription, Node, NodeName, Run};
 use coordinator_core::scheduler::Reservation;
 use coordinator_core::state::{MemberPlacement, Placement, State};

@@ -1,14 +1,12 @@
 //! A cluster: coordinators as processes of their own, each with a folder and an address, and nodes
 //! that have joined it.
 
-use crate::binary;
-use crate::engine::Engine;
-use crate::host;
-use crate::machines::{Machines, within};
+use crate::network_namespaces::{Machines, within};
 use crate::platform::{Finished, finish, kill_all_of};
 use crate::ports::free_address;
 use crate::skip::skip;
 use crate::wait::eventually;
+use crate::{Engine, binary, preconditions};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -112,11 +110,11 @@ impl Cluster {
     /// Three coordinators on machines of their own, `c1` to `c3`, each with a small disk, and room for
     /// as many agents on `a1` to `a3`. `None`: the test is skipped.
     pub fn start_apart() -> Option<Cluster> {
-        let reason = if !host::is_root() {
+        let reason = if !preconditions::is_root() {
             "needs root"
-        } else if !host::has_program("ip") || !host::has_program("iptables") {
+        } else if !preconditions::has_program("ip") || !preconditions::has_program("iptables") {
             "no ip or iptables"
-        } else if !host::succeeds("unshare", &["--net", "true"]) {
+        } else if !preconditions::succeeds("unshare", &["--net", "true"]) {
             "no network namespaces"
         } else {
             let machines = Machines::start(&["c1", "c2", "c3", "a1", "a2", "a3", ADMINISTRATOR]);

@@ -5,16 +5,16 @@
 
 mod binary;
 pub mod cluster;
-pub mod engine;
-pub mod exclusive;
-pub mod history;
-pub mod host;
+pub mod docker_daemon;
 pub mod http;
+pub mod linearizability;
 pub mod load;
-pub mod machines;
+pub mod network_namespaces;
+pub mod overlap_probe;
 pub mod platform;
 pub mod ports;
 pub mod postgres;
+pub mod preconditions;
 pub mod proxy;
 pub mod random;
 pub mod second_node;
@@ -24,11 +24,11 @@ pub mod wait;
 
 pub use binary::binary;
 pub use cluster::{Administrator, Cluster};
-pub use engine::{Engine, require_docker};
-pub use exclusive::Exclusive;
-pub use history::{Did, History};
+pub use docker_daemon::{Engine, require_docker};
 pub use http::{Http, Reply};
+pub use linearizability::{Did, History};
 pub use load::{Answer, Load};
+pub use overlap_probe::Exclusive;
 pub use platform::{Finished, Options, Platform, finish};
 pub use postgres::Postgres;
 pub use proxy::{Proxy, Way};

@@ -76,7 +76,7 @@ impl Drop for ReadOnly {
 /// The beginning of a command line: what is appended runs where the disk is mounted.
 fn with_disk(folder: &Path, size_mib: u32) -> Command {
     let mut command = Command::new("unshare");
-    if !crate::host::is_root() {
+    if !crate::preconditions::is_root() {
         // Root may mount as it is, and keeps the other users.
         command.arg("--map-root-user");
     }

@@ -12,7 +12,7 @@
     reason = "the names and the contract are those of nvml.h"
 )]
 
-use crate::loaded::{folder as folder_of_library, next_event, script};
+use crate::instance::{folder as folder_of_library, next_event, script};
 use crate::script::{Board, Process, Script, Slice};
 use nvml_wrapper_sys::bindings::*;
 use std::ffi::{CStr, c_char, c_int, c_uint, c_ulonglong};
@@ -60,7 +60,7 @@ fn answer_about(
     let mut script = script();
     while hangs(&script) {
         std::thread::sleep(LOOK_EVERY);
-        script = crate::loaded::script();
+        script = crate::instance::script();
     }
     if let Some(error) = script.fails.get(call) {
         return *error;

@@ -12,7 +12,7 @@
 #![allow(unsafe_code, reason = "it is a C library")]
 
 mod calls;
-mod loaded;
+mod instance;
 mod script;
 
 pub use script::{Board, Event, Process, Script, Slice};

@@ -10,27 +10,23 @@
 //! Deliberately lacks the tokio shells: the order that they keep is written down here once more, and
 //! the end-to-end tests with real processes hold them to it.
 
-mod books;
+mod actors;
+mod defects;
 mod disk;
-mod faults;
-mod files;
+mod event_log;
 #[allow(dead_code, reason = "the fixtures serve the tests of several crates")]
 #[path = "../../../coordinator/core/src/fixtures.rs"]
 mod fixtures;
 mod guardrails;
-mod judge;
-mod leaders;
-mod machines;
-mod members;
+mod ledger;
 mod network;
-mod planted;
-mod users;
-mod watchers;
-mod words;
+mod oracle;
+mod state;
+mod timing;
 mod world;
 
-pub use judge::Violation;
-pub use planted::Defect;
+pub use defects::Defect;
+pub use oracle::Violation;
 pub use world::Outcome;
 
 use std::collections::BTreeMap;

@@ -3,17 +3,18 @@
 //! Architecture invariant: nothing here reads a clock, a thread or a random source but the seed's. The
 //! same seed gives the same trace, which `Outcome::trace` proves.
 
-use crate::books::Books;
 use crate::disk::Disk;
-use crate::faults::Fault;
-use crate::files::Files;
-use crate::judge::{Judge, Violation};
-use crate::machines::{Down, Machine, MachineEvent, Session, Up};
-use crate::members::{Member, MemberEvent};
+use crate::ledger::Books;
 use crate::network::{Network, Party};
-use crate::planted::Defect;
-use crate::users::{Answer, Call, Request};
-use crate::watchers::{Told, Watcher};
+use crate::oracle::Judge;
+use crate::state::coordinators::{Member, MemberEvent};
+use crate::state::faults::Fault;
+use crate::state::files::Files;
+use crate::state::nodes::{Down, Machine, MachineEvent, Session, Up};
+use crate::state::users::{Answer, Call, Request};
+use crate::state::watchers::{Told, Watcher};
+use crate::timing::{DEADLINE_US, FAULTY_US};
+use crate::{Defect, Violation};
 use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -22,12 +23,6 @@ use std::time::{Duration, Instant};
 pub const MEMBERS: usize = 3;
 /// GPU nodes.
 pub const MACHINES: usize = 4;
-/// For so long things go wrong; then all faults heal, and everything must come to an end.
-pub const FAULTY_US: u64 = 45_000_000;
-/// By when it must.
-pub const DEADLINE_US: u64 = FAULTY_US + 400_000_000;
-/// The wall clock when a simulation begins.
-pub const EPOCH_US: u64 = 1_800_000_000_000_000;
 /// Lines of the log kept for whoever reads why a seed failed.
 const LINES_KEPT: usize = 400;
 

@@ -10,7 +10,8 @@ pub type BlobId = [u8; 32];
 
 /// Parses a content address.
 pub fn blob_id(sha256: &str) -> Option<BlobId> {
-    super::unhex(sha256)
+    hex::decode(sha256)
+        .ok()
         .filter(|_| is_sha256(sha256))?
         .try_into()
         .ok()

@@ -7,12 +7,13 @@
 //! who still refers to a blob).
 
 mod inventory;
+mod references;
 mod staging;
 
 pub use inventory::{BlobId, Inventory, blob_id};
 
 use crate::names::is_sha256;
-use crate::reserve::{DiskReserve, DiskSpace};
+use crate::{DiskReserve, DiskSpace};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -425,21 +426,7 @@ where
 
 /// Bytes as lower-case hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-/// The inverse of [`hex`], in either case.
-pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |digit: &u8| char::from(*digit).to_digit(16);
-    let pairs = text.as_bytes().chunks(2);
-    pairs
-        .map(|pair| Some((digit(&pair[0])? * 16 + digit(pair.get(1)?)?) as u8))
-        .collect()
+    hex::encode(bytes)
 }
 
 /// Removes interrupted uploads. Earlier releases left theirs next to the blobs, with a `#` in the name.

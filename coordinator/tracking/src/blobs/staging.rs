@@ -1,6 +1,6 @@
 //! The temporary file of an upload. Receiving, writing and syncing overlap, so that neither network nor disk is idle.
 
-use crate::reserve::DiskReserve;
+use crate::DiskReserve;
 use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, Write as _};

@@ -1,7 +1,7 @@
 //! Makes one curve of a resumed run's metric. The steps between a checkpoint and the interruption are logged twice; reads
 //! leave out the first version, whose work was lost. Both stay stored.
 
-use crate::points::Point;
+use crate::metrics::points::Point;
 use platform_spec::checkpoints::ResumeView;
 use std::ops::Range;
 

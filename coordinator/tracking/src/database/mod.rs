@@ -7,15 +7,17 @@
 //! hide these differences too well: it opens SQLite by a URL, which has no word for the settings that
 //! make an acknowledged write durable, and prints that URL with its password.
 
-mod commits;
+mod commit_counter;
 mod migrations;
 mod query;
+mod timeouts;
 
-pub(crate) use commits::Commits;
+pub(crate) use commit_counter::Commits;
 pub(crate) use migrations::{SCHEMA_VERSION, tables};
 pub(crate) use query::{Query, Value, column, placeholders, record};
 
 use crate::error::TrackingError;
+use commit_counter::{check, count};
 use sha2::{Digest, Sha256};
 use sqlx::migrate::{Migrate, MigrateError, Migrator};
 use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
@@ -28,10 +30,10 @@ use sqlx::{
 };
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
+use timeouts::{answered, no_answer, within};
 
 const SQLITE_FILE: &str = "tracking.sqlite";
 /// Connections that read. SQLite reads do not block each other, nor the writer; of a PostgreSQL's usual
@@ -39,10 +41,6 @@ const SQLITE_FILE: &str = "tracking.sqlite";
 const READERS: u32 = 4;
 /// How long a read waits for a connection, and a PostgreSQL may take to accept one.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// After so long without an answer to one statement a PostgreSQL counts as gone: a network that swallows
-/// packets is otherwise noticed after a quarter of an hour. A writer may have to wait for another
-/// coordinator's transaction, which takes a second at most.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// A change of the schema may have to rewrite years of books.
 const MIGRATE_WITHIN: Duration = Duration::from_secs(3600);
 /// What a URL may say behind its `?`. sqlx would only log others, values included, and a mistyped
@@ -147,7 +145,7 @@ impl Database {
                     .create_if_missing(true)
                     .page_size(8192);
                 let connecting = async {
-                    commits::check(folder, &folder.join(SQLITE_FILE)).await?;
+                    check(folder, &folder.join(SQLITE_FILE)).await?;
                     let mut connection = options.connect().await?;
                     migrate(
                         migrations::up_to(version, migrations::sqlite()),
@@ -402,7 +400,7 @@ impl Transaction<'_> {
     /// looks after its own.
     pub(crate) async fn count(&mut self) -> Result<Option<i32>, sqlx::Error> {
         match self {
-            Self::Sqlite(transaction) => commits::count(transaction).await.map(Some),
+            Self::Sqlite(transaction) => count(transaction).await.map(Some),
             Self::Postgres(_) => Ok(None),
         }
     }
@@ -413,28 +411,6 @@ impl Transaction<'_> {
             Self::Postgres(transaction) => answered(transaction.commit()).await,
         }
     }
-}
-
-/// Bounds the wait for PostgreSQL. The driver's futures are large, and an unoptimised build copies a future into the stack
-/// frame of every caller, so they are boxed here.
-fn answered<T>(
-    answer: impl Future<Output = Result<T, sqlx::Error>>,
-) -> impl Future<Output = Result<T, sqlx::Error>> {
-    within(ANSWER_WITHIN, Box::pin(answer))
-}
-
-async fn within<T>(
-    bound: Duration,
-    answer: impl Future<Output = Result<T, sqlx::Error>>,
-) -> Result<T, sqlx::Error> {
-    tokio::time::timeout(bound, answer)
-        .await
-        .unwrap_or_else(|_| Err(no_answer(bound)))
-}
-
-fn no_answer(bound: Duration) -> sqlx::Error {
-    let why = format!("no answer within {bound:?}");
-    io::Error::new(io::ErrorKind::TimedOut, why).into()
 }
 
 #[cfg(test)]

@@ -5,13 +5,13 @@
 //! memory does not grow with what runs have recorded.
 
 use super::filter::{Cell, Entity, Field, Filter, Grammar, Kind, Order, compare};
-use super::rare::few_runs;
+use super::rare_values::few_runs;
 use super::sql::Plan;
 use crate::database::{Transaction, column, placeholders, record};
 use crate::error::TrackingError;
-use crate::reads::{RUN_COLUMNS, RunRow, fill, in_list};
+use crate::runs::reads::{RUN_COLUMNS, RunRow, fill, in_list};
 use crate::store::Tracking;
-use crate::views::{RunSummary, TrackedRun};
+use crate::views::{RunSummary, TrackedRun, param_text};
 use sqlx::{AssertSqlSafe, ColumnIndex, Decode, FromRow, Row, Type};
 use std::collections::HashMap;
 
@@ -516,22 +516,6 @@ async fn look_up(
         }
     }
     Ok(())
-}
-
-/// A parameter as MLflow writes it: text as it is, and scalars as Python prints them.
-pub fn plain_param(value: &serde_json::Value) -> String {
-    match value {
-        serde_json::Value::String(text) => text.clone(),
-        serde_json::Value::Bool(true) => "True".to_owned(),
-        serde_json::Value::Bool(false) => "False".to_owned(),
-        serde_json::Value::Null => "None".to_owned(),
-        other => other.to_string(),
-    }
-}
-
-/// The same for a parameter as it is stored.
-pub(crate) fn param_text(json: &str) -> String {
-    serde_json::from_str(json).map_or_else(|_| json.to_owned(), |value| plain_param(&value))
 }
 
 /// Names, digests or contexts of the data sets in a document of a run's inputs.

@@ -4,7 +4,7 @@
 //! exactly that of [`compare`](super::compare); without such a one, all that fits is read and sorted here.
 
 use super::filter::{Field, Filter, Order, Relation, Test};
-use super::rare::Equality;
+use super::rare_values::Equality;
 use crate::database::placeholders;
 use std::collections::HashMap;
 

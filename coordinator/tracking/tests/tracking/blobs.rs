@@ -1,6 +1,6 @@
 //! Blobs are whole and what their name says, or they are not there.
 
-use crate::faults::fill;
+use crate::durability::faults::fill;
 use bytes::Bytes;
 use coordinator_tracking::{BlobError, BlobStore, Stored};
 use futures::future::join_all;

@@ -1,7 +1,7 @@
 //! A dump restores the same rows, within one kind of database and between the two.
 
-use crate::place::{Place, on_each_database};
-use crate::restore::submitted;
+use crate::accounting::restore::submitted;
+use crate::backends::{Place, on_each_database};
 use crate::{ana, append, points_line, steps};
 use bytes::Bytes;
 use coordinator_tracking::{Tracking, TrackingError, check_dump};

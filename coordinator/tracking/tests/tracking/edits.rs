@@ -1,6 +1,6 @@
 //! What the API changes without a journal.
 
-use crate::place::{Place, on_each_database};
+use crate::backends::{Place, on_each_database};
 use crate::{ana, append, points_line};
 use coordinator_tracking::{
     Artifact, Batch, Edits, NewRun, NewVersion, Point, Tracking, TrackingError, Which,

@@ -1,6 +1,6 @@
 //! What a journal means: each record once, in order, and a bad one never blocks the good.
 
-use crate::place::{Place, on_each_database};
+use crate::backends::{Place, on_each_database};
 use crate::{ana, append, found, newest, points_line, steps};
 use bytes::Bytes;
 use coordinator_tracking::{MAX_CALL_BYTES, Numbering, Progress, TrackingError};

@@ -1,25 +1,15 @@
 //! The tracking crate from outside: journals, books, blobs, and what a kill leaves behind.
 
-mod audit;
+mod accounting;
+mod backends;
 mod blobs;
-mod books;
-mod crash;
-mod damage;
-mod decisions;
 mod dump;
+mod durability;
 mod edits;
-mod faults;
+mod ended_attempts;
 mod journal;
-mod members;
-mod off_platform;
-mod outage;
-mod past;
-mod place;
-mod property;
-mod reserve;
-mod restore;
+mod journal_properties;
 mod search;
-mod traffic;
 mod volume;
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Searches for runs.
 
-use crate::place::{Place, on_each_database};
+use crate::backends::{Place, on_each_database};
 use crate::{ana, found, newest};
 use coordinator_tracking::search::{Candidate, Field, Filter, Order, RUNS, RunSearch, Stage};
 use coordinator_tracking::{Batch, NewRun, Point, RunChange, Tracking};

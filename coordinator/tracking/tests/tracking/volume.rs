@@ -1,6 +1,6 @@
 //! A million points: stored in few rows, read in bounded memory, thinned without losing a spike.
 
-use crate::place::{Place, on_each_database};
+use crate::backends::{Place, on_each_database};
 use crate::{append, points_line};
 
 on_each_database!(

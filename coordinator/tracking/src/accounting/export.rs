@@ -1,0 +1,297 @@
+//! The books: outbox records of the replicated state stored once and in order, and read again.
+
+use super::cost::{CostBy, CostReport};
+use super::watermark::watermark;
+use super::{audit, decisions, gaps, off_platform, traffic};
+use crate::database::{Transaction, column, record};
+use crate::error::TrackingError;
+use crate::store::Tracking;
+use futures::TryStreamExt;
+use platform_spec::{
+    DeviceId, LedgerRow, NodeName, OutboxBody, OutboxRecord, PoolName, RunId, TenantName, UserName,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+
+/// Stores what lies above the watermark, and moves it.
+///
+/// Records that the outbox has forgotten cannot be sent again. A database of this coordinator's own, and one
+/// without any books, goes on behind them and notes the gap. A shared one with other books refuses: it is
+/// more likely to be another cluster's, and the records wait until somebody has looked.
+pub(crate) async fn store(
+    transaction: &mut Transaction<'_>,
+    records: &[OutboxRecord],
+) -> Result<Result<u64, TrackingError>, sqlx::Error> {
+    let watermark = watermark(transaction).await?;
+    let mut before = watermark;
+    let first = records.first();
+    let behind_gap = first.filter(|first| first.sequence > watermark + 1);
+    if let Some(first) = behind_gap {
+        if watermark > 0 && transaction.is_shared() {
+            return Ok(Err(TrackingError::Behind {
+                stored: watermark,
+                first: first.sequence,
+            }));
+        }
+        before = first.sequence - 1;
+    }
+    // Found out before anything is written, so that a refusal costs nobody else in the transaction.
+    let mut stored = before;
+    for record in records {
+        if record.sequence > stored + 1 {
+            return Ok(Err(TrackingError::Invalid(format!(
+                "outbox record {} does not follow {stored}; the outbox has no gaps",
+                record.sequence
+            ))));
+        }
+        stored = stored.max(record.sequence);
+    }
+    if let Some(sequence) = first_foreign(transaction, before, records).await? {
+        return Ok(Err(TrackingError::OtherHistory { sequence }));
+    }
+    if let Some(first) = behind_gap {
+        let missing = (watermark + 1, before);
+        tracing::warn!(
+            first = missing.0,
+            last = missing.1,
+            "the books lack these records: they went to another database, or were lost with one; reports say so"
+        );
+        gaps::store(transaction, missing, first.at_us).await?;
+    }
+    let mut stored = before;
+    let (mut decided_us, mut asked_us, mut seen_us) = (None, None, None);
+    let mut audits = Vec::with_capacity(records.len());
+    for record in records {
+        if record.sequence <= stored {
+            continue;
+        }
+        match &record.body {
+            OutboxBody::Ledger(row) => store_ledger(transaction, record, row).await?,
+            OutboxBody::Audit(entry) => audits.push((record, entry)),
+            OutboxBody::Decision(decision) => {
+                decisions::store(transaction, record, decision).await?;
+                decided_us = Some(record.at_us);
+            }
+            OutboxBody::Traffic(row) => {
+                traffic::store(transaction, record, row).await?;
+                asked_us = Some(record.at_us);
+            }
+            OutboxBody::OffPlatform(row) => {
+                off_platform::store(transaction, row).await?;
+                seen_us = Some(record.at_us);
+            }
+        }
+        stored = record.sequence;
+    }
+    audit::store(transaction, &audits).await?;
+    if let Some(now_us) = decided_us {
+        decisions::forget_old(transaction, now_us).await?;
+    }
+    if let Some(now_us) = asked_us {
+        traffic::forget_old(transaction, now_us).await?;
+    }
+    if let Some(now_us) = seen_us {
+        off_platform::forget_old(transaction, now_us).await?;
+    }
+    if stored > before {
+        transaction
+            .query("UPDATE outbox_watermark SET sequence = $1 WHERE id = 1")
+            .bind(column(stored))
+            .execute()
+            .await?;
+    }
+    // Never past what was given: the books may be ahead of a state, which has yet to make those records.
+    Ok(Ok(records.last().map_or(before, |record| record.sequence)))
+}
+
+/// The first record at or below the watermark that is another in the books.
+///
+/// Every state that has applied an entry has made the same records of it, so an old leader that exports
+/// beside a new one repeats what is there. A cluster that was restored from an older snapshot gives
+/// numbers again, and skipping those records would lose them. Two are the same when their times are: the
+/// log's time never stands still for long, and never goes back.
+async fn first_foreign(
+    transaction: &mut Transaction<'_>,
+    watermark: u64,
+    records: &[OutboxRecord],
+) -> Result<Option<u64>, sqlx::Error> {
+    let known = records
+        .iter()
+        .take_while(|record| record.sequence <= watermark);
+    let (Some(first), Some(last)) = (known.clone().next(), known.clone().last()) else {
+        return Ok(None);
+    };
+    let booked: Vec<(i64, i64)> = transaction
+        .query(
+            "SELECT sequence, at_us FROM ledger WHERE sequence BETWEEN $1 AND $2 UNION ALL \
+             SELECT sequence, at_us FROM audit WHERE sequence BETWEEN $1 AND $2 UNION ALL \
+             SELECT sequence, at_us FROM decision WHERE sequence BETWEEN $1 AND $2",
+        )
+        .bind(column(first.sequence))
+        .bind(column(last.sequence))
+        .fetch_all()
+        .await?;
+    let booked: BTreeMap<i64, i64> = booked.into_iter().collect();
+    // One that is missing is a decision, long forgotten.
+    Ok(known
+        .map(|record| (record.sequence, column(record.at_us)))
+        .find(|&(sequence, at_us)| {
+            booked
+                .get(&column(sequence))
+                .is_some_and(|&booked| booked != at_us)
+        })
+        .map(|(sequence, _)| sequence))
+}
+
+async fn store_ledger(
+    transaction: &mut Transaction<'_>,
+    record: &OutboxRecord,
+    row: &LedgerRow,
+) -> Result<(), sqlx::Error> {
+    let tags =
+        serde_json::to_string(&row.tags).map_err(|error| sqlx::Error::Encode(error.into()))?;
+    transaction.query(
+        "INSERT INTO ledger (sequence, at_us, run, run_name, attempt, member, tenant, user_name, \
+         pool, node, device, device_model, simulated, share_milli, memory_mib, tags, model, \
+         start_us, end_us, price_per_gpu_hour_micro) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, \
+         $19, $20)",
+    )
+    .bind(column(record.sequence))
+    .bind(column(record.at_us))
+    .bind(row.run.0 as i64)
+    .bind(&row.run_name)
+    .bind(i64::from(row.attempt))
+    .bind(i64::from(row.member))
+    .bind(row.tenant.as_str())
+    .bind(row.user.as_str())
+    .bind(row.pool.as_str())
+    .bind(row.node.as_str())
+    .bind(row.device.as_ref().map(|device| &*device.0))
+    .bind(row.device_model.as_deref())
+    .bind(row.simulated)
+    .bind(i64::from(row.share_milli))
+    .bind(row.memory_mib as i64)
+    .bind(&tags)
+    .bind(row.model.as_deref())
+    .bind(column(row.start_us))
+    .bind(column(row.end_us))
+    .bind(row.price_per_gpu_hour_micro as i64)
+    .execute()
+    .await?;
+    Ok(())
+}
+
+record! {
+    /// A row of the ledger, as its columns hold it.
+    struct LedgerColumns {
+        run: i64,
+        run_name: String,
+        attempt: i64,
+        member: i64,
+        tenant: String,
+        user_name: String,
+        pool: String,
+        node: String,
+        device: Option<String>,
+        device_model: Option<String>,
+        simulated: bool,
+        share_milli: i64,
+        memory_mib: i64,
+        tags: String,
+        model: Option<String>,
+        start_us: i64,
+        end_us: i64,
+        price_per_gpu_hour_micro: i64,
+    }
+}
+
+fn ledger_row(row: LedgerColumns) -> Result<LedgerRow, sqlx::Error> {
+    fn decode<E: Error + Send + Sync + 'static>(error: E) -> sqlx::Error {
+        sqlx::Error::Decode(error.into())
+    }
+    let small = |column: i64| u32::try_from(column).map_err(decode);
+    Ok(LedgerRow {
+        run: RunId(row.run as u64),
+        run_name: row.run_name,
+        attempt: small(row.attempt)?,
+        member: small(row.member)?,
+        tenant: TenantName::new(&row.tenant).map_err(decode)?,
+        user: UserName::new(&row.user_name).map_err(decode)?,
+        pool: PoolName::new(&row.pool).map_err(decode)?,
+        node: NodeName::new(&row.node).map_err(decode)?,
+        device: row.device.map(|device| DeviceId(device.into())),
+        device_model: row.device_model,
+        simulated: row.simulated,
+        share_milli: small(row.share_milli)?,
+        memory_mib: row.memory_mib as u64,
+        tags: serde_json::from_str(&row.tags).map_err(decode)?,
+        model: row.model,
+        start_us: row.start_us as u64,
+        end_us: row.end_us as u64,
+        price_per_gpu_hour_micro: row.price_per_gpu_hour_micro as u64,
+    })
+}
+
+impl Tracking {
+    /// Highest outbox record stored: export goes on from the next.
+    pub async fn export_watermark(&self) -> Result<u64, TrackingError> {
+        Ok(watermark(&mut self.read().await?).await?)
+    }
+
+    /// What was held and what it cost within a window, grouped; of some tenants, or of all. Rows stream
+    /// by, so memory depends on the number of groups and runs alone.
+    ///
+    /// Reads records no further than `through`, the newest that the caller's view of the state had
+    /// made: a share released after that view is still open in it, and is the caller's to add.
+    pub async fn cost(
+        &self,
+        by: CostBy,
+        since_us: u64,
+        until_us: u64,
+        through: u64,
+        tenants: Option<&BTreeSet<TenantName>>,
+    ) -> Result<CostReport, TrackingError> {
+        let mut report = CostReport::new(by, since_us, until_us);
+        let add = &mut |row: &LedgerRow| report.add(row);
+        let stored = self
+            .ledger((since_us, until_us), through, tenants, add)
+            .await?;
+        report.set_through(stored);
+        Ok(report)
+    }
+
+    /// Passes each ledger row that touches a window to `add`, up to the record `through`, and returns the highest record
+    /// that it has seen.
+    pub async fn ledger(
+        &self,
+        (since_us, until_us): (u64, u64),
+        through: u64,
+        tenants: Option<&BTreeSet<TenantName>>,
+        add: &mut (dyn FnMut(&LedgerRow) + Send),
+    ) -> Result<u64, TrackingError> {
+        // One alone, as most callers are, is found by the database.
+        let only = tenants.filter(|tenants| tenants.len() == 1);
+        let only = only.and_then(BTreeSet::first);
+        // One moment for the watermark and the rows, else a row could be missed or counted twice.
+        let mut snapshot = self.read().await?;
+        let stored = watermark(&mut snapshot).await?.min(through);
+        let mut rows = snapshot
+            .query(
+                "SELECT * FROM ledger WHERE end_us >= $1 AND start_us <= $2 AND sequence <= $3 \
+                 AND tenant = COALESCE($4, tenant) ORDER BY sequence",
+            )
+            .bind(column(since_us))
+            .bind(column(until_us))
+            .bind(column(through))
+            .bind(only.map(TenantName::as_str))
+            .fetch();
+        while let Some(row) = rows.try_next().await? {
+            let row = ledger_row(row)?;
+            if tenants.is_none_or(|tenants| tenants.contains(&row.tenant)) {
+                add(&row);
+            }
+        }
+        Ok(stored)
+    }
+}

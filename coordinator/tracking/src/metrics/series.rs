@@ -1,0 +1,364 @@
+//! Points of one metric in chunks: the open end grows with each append, full chunks are left alone.
+//!
+//! Chunks of a series tile it: each begins where the one before ends. Only the last one, the open chunk, is rewritten, until
+//! it has [`OPEN_POINTS`]. When the series passes a multiple of [`SMALL_POINTS`], the chunks since the previous multiple
+//! are merged, and the same happens at multiples of [`CHUNK_POINTS`]. Full chunks are never touched again.
+
+use super::points::{CHUNK_POINTS, Point};
+use super::points::{OPEN_POINTS, SMALL_POINTS, pack, pack_summed, unpack};
+use crate::database::{Transaction, placeholders};
+use sqlx::AssertSqlSafe;
+use std::collections::HashMap;
+
+/// Series, or chunks, that one statement takes: databases allow some 32,000 values in each, and what is read of so many
+/// chunks is in memory together.
+const AT_ONCE: usize = 100;
+
+/// A series as it stands in the store.
+#[derive(Debug)]
+pub(crate) struct Stored {
+    id: i64,
+    points: u64,
+    /// What the series shows as its newest.
+    pub latest: Point,
+    /// The open chunk, if it has room.
+    open: Option<Packed>,
+}
+
+/// A stored chunk: its first point and its bytes.
+type Packed = (i64, Vec<u8>);
+
+/// A metric with points of the call being stored.
+pub(crate) struct OpenSeries {
+    pub name: String,
+    /// As it was before the call.
+    pub stored: Option<Stored>,
+    pub points: Vec<Point>,
+    /// What the series shows as its newest from now on. `None`: the last of these points.
+    pub latest: Option<Point>,
+}
+
+impl OpenSeries {
+    fn before(&self) -> u64 {
+        self.stored.as_ref().map_or(0, |stored| stored.points)
+    }
+
+    fn after(&self) -> u64 {
+        self.before() + self.points.len() as u64
+    }
+
+    /// From where on chunks are merged, if the new points complete a small or a full chunk.
+    fn merged_from(&self) -> Option<u64> {
+        let (before, after) = (self.before(), self.after());
+        let mut sizes = [CHUNK_POINTS, SMALL_POINTS].into_iter();
+        let size = sizes.find(|size| before / size != after / size)?;
+        Some(before - before % size)
+    }
+
+    /// The open chunk as a list of one or none, and where it begins.
+    fn open_chunk(&self) -> (u64, &[Packed]) {
+        match self.stored.as_ref().and_then(|stored| stored.open.as_ref()) {
+            Some(chunk) => (chunk.0 as u64, std::slice::from_ref(chunk)),
+            None => (self.before(), &[]),
+        }
+    }
+}
+
+type FoundRow = (
+    String,
+    i64,
+    i64,
+    i64,
+    i64,
+    i64,
+    Option<i64>,
+    Option<Vec<u8>>,
+);
+
+/// Those of a run's series that have one of these names.
+pub(crate) async fn find(
+    transaction: &mut Transaction<'_>,
+    run_id: i64,
+    names: impl Iterator<Item = &String>,
+) -> Result<HashMap<String, Stored>, sqlx::Error> {
+    let names: Vec<&String> = names.collect();
+    let mut found = HashMap::with_capacity(names.len());
+    for names in names.chunks(AT_ONCE) {
+        let sql = format!(
+            "SELECT s.name, s.id, s.points, s.latest_step, s.latest_time_us, s.latest_bits, c.first_point, c.packed \
+             FROM series s LEFT JOIN chunk c ON c.series_id = s.id AND c.first_point > s.points - {OPEN_POINTS} \
+             AND c.first_point >= s.points - s.points % {SMALL_POINTS} WHERE s.run_id = $1 AND s.name IN {}",
+            placeholders(2, 1, names.len())
+        );
+        let mut query = transaction.query(AssertSqlSafe(sql)).bind(run_id);
+        for name in names {
+            query = query.bind(*name);
+        }
+        let mut rows: Vec<FoundRow> = query.fetch_all().await?;
+        // Behind a damaged chunk there may be a second short one. The last counts.
+        rows.sort_by_key(|row| row.6);
+        for (name, id, points, step, time_us, bits, first, packed) in rows {
+            let stored = Stored {
+                id,
+                points: points as u64,
+                latest: Point {
+                    step,
+                    time_us: time_us as u64,
+                    value: f64::from_bits(bits as u64),
+                },
+                open: first.zip(packed),
+            };
+            found.insert(name, stored);
+        }
+    }
+    Ok(found)
+}
+
+/// The last points of a series, at least `count` where it has as many. Of damaged ones there are none.
+pub(crate) async fn last_points(
+    transaction: &mut Transaction<'_>,
+    stored: &Stored,
+    count: u64,
+) -> Result<Vec<Point>, sqlx::Error> {
+    let from = stored.points.saturating_sub(count) / CHUNK_POINTS * CHUNK_POINTS;
+    let query = transaction.query(
+        "SELECT first_point, packed FROM chunk WHERE series_id = $1 AND first_point >= $2 \
+         ORDER BY first_point",
+    );
+    let query = query.bind(stored.id).bind(from as i64);
+    let mut points = Vec::new();
+    for (_, packed) in query.fetch_all::<(i64, Vec<u8>)>().await? {
+        // A new point is stored once too often rather than refused.
+        let _ = unpack(&packed, &mut points);
+    }
+    Ok(points)
+}
+
+/// Stores points of a run behind those that their series have.
+pub(crate) async fn append(
+    transaction: &mut Transaction<'_>,
+    run_id: i64,
+    mut all: Vec<OpenSeries>,
+) -> Result<(), sqlx::Error> {
+    all.retain(|series| !series.points.is_empty());
+    for some in all.chunks(AT_ONCE) {
+        let ids = store_newest(transaction, run_id, some).await?;
+        let some: Vec<(i64, &OpenSeries)> = ids.into_iter().zip(some).collect();
+        let merged = merged_chunks(transaction, &some).await?;
+        let mut new = Vec::with_capacity(some.len());
+        for (id, series) in some {
+            let (from, chunks) = match series.merged_from() {
+                Some(from) => (from, merged.get(&id).map_or(&[][..], Vec::as_slice)),
+                None => series.open_chunk(),
+            };
+            let first = add(transaction.is_shared(), id, series, from, chunks, &mut new);
+            // The first is overwritten, and the others are within it from now on.
+            if chunks.len() > 1 {
+                let delete = "DELETE FROM chunk WHERE series_id = $1 AND first_point > $2";
+                let delete = transaction.query(delete).bind(id).bind(first as i64);
+                delete.execute().await?;
+            }
+        }
+        store_chunks(transaction, new).await?;
+    }
+    Ok(())
+}
+
+/// Stores how many points each series has, and the newest of them. Each has new ones. Answers with their ids, in order.
+async fn store_newest(
+    transaction: &mut Transaction<'_>,
+    run_id: i64,
+    all: &[OpenSeries],
+) -> Result<Vec<i64>, sqlx::Error> {
+    let known = all.iter().map(|series| Some(series.stored.as_ref()?.id));
+    let known: Option<Vec<i64>> = known.collect();
+    // Each returned row costs as much as storing it.
+    let returning = if known.is_some() {
+        ""
+    } else {
+        "RETURNING name, id"
+    };
+    let sql = format!(
+        "INSERT INTO series (run_id, name, points, latest_step, latest_time_us, latest_bits) VALUES {} \
+         ON CONFLICT (run_id, name) DO UPDATE SET points = excluded.points, latest_step = excluded.latest_step, \
+         latest_time_us = excluded.latest_time_us, latest_bits = excluded.latest_bits {returning}",
+        transaction.rows(all.len(), 6)
+    );
+    let mut statement = transaction.query(AssertSqlSafe(sql));
+    for series in all {
+        let latest = series
+            .latest
+            .unwrap_or(series.points[series.points.len() - 1]);
+        statement = statement
+            .bind(run_id)
+            .bind(&series.name)
+            .bind(series.after() as i64)
+            .bind(latest.step)
+            .bind(latest.time_us as i64)
+            .bind(latest.value.to_bits() as i64);
+    }
+    let ids: HashMap<String, i64> = statement.fetch_all().await?.into_iter().collect();
+    Ok(known.unwrap_or_else(|| all.iter().map(|series| ids[&series.name]).collect()))
+}
+
+/// Chunks by their series, in order.
+type Chunks = HashMap<i64, Vec<Packed>>;
+
+/// Reads the chunks that are merged.
+async fn merged_chunks(
+    transaction: &mut Transaction<'_>,
+    all: &[(i64, &OpenSeries)],
+) -> Result<Chunks, sqlx::Error> {
+    let mut chunks = Chunks::new();
+    let open: Vec<(i64, u64)> = all
+        .iter()
+        .filter_map(|(id, series)| {
+            let from = series.merged_from()?;
+            (from < series.before()).then_some((*id, from))
+        })
+        .collect();
+    if open.is_empty() {
+        return Ok(chunks);
+    }
+    // `CROSS JOIN` has SQLite begin with the few.
+    let sql = format!(
+        "SELECT c.series_id, c.first_point, c.packed FROM (VALUES {}) AS open CROSS JOIN chunk c \
+         WHERE c.series_id = open.column1 AND c.first_point >= open.column2",
+        transaction.rows(open.len(), 2)
+    );
+    let mut query = transaction.query(AssertSqlSafe(sql));
+    for (id, from) in open {
+        query = query.bind(id).bind(from as i64);
+    }
+    for (id, first, packed) in query.fetch_all::<(i64, i64, Vec<u8>)>().await? {
+        chunks.entry(id).or_default().push((first, packed));
+    }
+    for chunks in chunks.values_mut() {
+        chunks.sort_unstable_by_key(|(first, _)| *first);
+    }
+    Ok(chunks)
+}
+
+/// A chunk to store.
+struct Chunk {
+    series_id: i64,
+    first_point: u64,
+    packed: Vec<u8>,
+}
+
+/// Joins new points with those of the chunks from `reopened` on, and cuts them into chunks. Answers with the first point of
+/// these.
+fn add(
+    is_shared: bool,
+    series_id: i64,
+    series: &OpenSeries,
+    reopened: u64,
+    open: &[Packed],
+    new: &mut Vec<Chunk>,
+) -> u64 {
+    let (before, after) = (series.before(), series.after());
+    let mut points = Vec::with_capacity((after - reopened) as usize);
+    let mut first = join(open, reopened, before, &mut points);
+    if first > reopened {
+        tracing::error!(
+            metric = series.name,
+            series = series_id,
+            from = reopened,
+            to = first - 1,
+            "these points are damaged on the disk of the tracking store: new ones go behind them"
+        );
+    }
+    points.extend_from_slice(&series.points);
+    let pack = match is_shared {
+        true => pack,
+        false => pack_summed,
+    };
+    let (mut rest, begin): (&[Point], u64) = (&points, first);
+    while !rest.is_empty() {
+        let count = chunk_length(first, rest.len() as u64) as usize;
+        let (chunk, behind) = rest.split_at(count);
+        new.push(Chunk {
+            series_id,
+            first_point: first,
+            packed: pack(chunk),
+        });
+        first += count as u64;
+        rest = behind;
+    }
+    begin
+}
+
+async fn store_chunks(
+    transaction: &mut Transaction<'_>,
+    chunks: Vec<Chunk>,
+) -> Result<(), sqlx::Error> {
+    let mut chunks = chunks.into_iter().peekable();
+    while chunks.peek().is_some() {
+        let some: Vec<Chunk> = chunks.by_ref().take(AT_ONCE).collect();
+        let sql = format!(
+            "INSERT INTO chunk (series_id, first_point, packed) VALUES {} \
+             ON CONFLICT (series_id, first_point) DO UPDATE SET packed = excluded.packed",
+            transaction.rows(some.len(), 3)
+        );
+        let mut statement = transaction.query(AssertSqlSafe(sql));
+        for chunk in some {
+            statement = statement
+                .bind(chunk.series_id)
+                .bind(chunk.first_point as i64)
+                .bind(chunk.packed);
+        }
+        statement.execute().await?;
+    }
+    Ok(())
+}
+
+/// Reads chunks that lie between two points of a series, and answers from where on it could: a damaged one stays as
+/// it is, with all before it, so that what is recorded from now on is not refused for what the disk did to it.
+fn join(chunks: &[Packed], from: u64, to: u64, points: &mut Vec<Point>) -> u64 {
+    let mut first = from;
+    let ends = chunks.iter().skip(1).map(|(begin, _)| *begin as u64);
+    for ((_, packed), end) in chunks.iter().zip(ends.chain([to])) {
+        if unpack(packed, points).is_err() || first + points.len() as u64 != end {
+            points.clear();
+            first = end;
+        }
+    }
+    if first + points.len() as u64 == to {
+        return first;
+    }
+    points.clear();
+    to
+}
+
+/// Points of the chunk that begins at `first` when `left` points are there for it and those behind.
+fn chunk_length(first: u64, left: u64) -> u64 {
+    let room = CHUNK_POINTS - first % CHUNK_POINTS;
+    if left >= room {
+        return room;
+    }
+    // Between two multiples a chunk may begin anywhere.
+    if !first.is_multiple_of(SMALL_POINTS) {
+        return left.min(SMALL_POINTS - first % SMALL_POINTS);
+    }
+    // Not enough for a full one: whole small chunks' worth in one piece, then the open end.
+    let sealed = left - left % SMALL_POINTS;
+    if sealed > 0 { sealed } else { left }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_end_where_full_and_small_ones_must() {
+        assert_eq!(chunk_length(0, 1), 1);
+        assert_eq!(chunk_length(0, SMALL_POINTS), SMALL_POINTS);
+        assert_eq!(chunk_length(0, 3000), 2816);
+        assert_eq!(chunk_length(2816, 184), 184);
+        assert_eq!(chunk_length(0, CHUNK_POINTS), CHUNK_POINTS);
+        assert_eq!(chunk_length(0, 10 * CHUNK_POINTS), CHUNK_POINTS);
+        assert_eq!(chunk_length(3840, 300), 256);
+        assert_eq!(chunk_length(300, 900), 212);
+        assert_eq!(chunk_length(300, 4000), 3796);
+    }
+}

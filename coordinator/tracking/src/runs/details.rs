@@ -1,0 +1,72 @@
+//! What explains a run next to its metrics: provenance, first failure, checkpoints and outputs.
+
+use super::outputs;
+use crate::database::Transaction;
+use crate::error::TrackingError;
+use crate::store::Tracking;
+use crate::{checkpoints, documents};
+use platform_spec::checkpoints::{CheckpointView, ResumeView};
+use platform_spec::outputs::OutputReport;
+use platform_spec::provenance::{Provenance, RankFailure};
+use std::cmp::Reverse;
+
+const PROVENANCE: &str = "provenance";
+const FIRST_FAILURE: &str = "first-failure";
+
+/// What is read only for a single run, not for lists.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct RunDetails {
+    /// Complete checkpoints, newest first.
+    pub checkpoints: Vec<CheckpointView>,
+    /// What each later attempt started from.
+    pub resumes: Vec<ResumeView>,
+    /// Outputs by attempt and node.
+    pub outputs: Vec<OutputReport>,
+    /// Git revision and packages.
+    pub provenance: Option<Provenance>,
+    /// The first error among the ranks.
+    pub first_failure: Option<RankFailure>,
+}
+
+impl Tracking {
+    /// The details of a run; empty if it has none.
+    pub async fn details(&self, run: &str) -> Result<RunDetails, TrackingError> {
+        let snapshot = &mut self.read().await?;
+        let catalog = checkpoints::load(snapshot, run).await?;
+        Ok(RunDetails {
+            checkpoints: catalog.views(),
+            resumes: catalog.resumes,
+            outputs: outputs::reports(snapshot, run).await?,
+            provenance: documents::load(snapshot, PROVENANCE, run).await?,
+            first_failure: documents::load(snapshot, FIRST_FAILURE, run).await?,
+        })
+    }
+}
+
+/// The node and the SDK each know a part. What was recorded first stands.
+pub(crate) async fn add_provenance(
+    transaction: &mut Transaction<'_>,
+    run: &str,
+    mut new: Provenance,
+) -> Result<(), sqlx::Error> {
+    let known: Provenance = documents::load(transaction, PROVENANCE, run).await?;
+    new.git = known.git.or(new.git);
+    new.packages.extend(known.packages);
+    if !known.pins.is_empty() {
+        new.pins = known.pins;
+    }
+    documents::save(transaction, PROVENANCE, run, &new).await
+}
+
+pub(crate) async fn add_failure(
+    transaction: &mut Transaction<'_>,
+    run: &str,
+    new: RankFailure,
+) -> Result<(), sqlx::Error> {
+    let known: Option<RankFailure> = documents::load(transaction, FIRST_FAILURE, run).await?;
+    // A cause goes before its effects even if the nodes' clocks say otherwise.
+    let order =
+        |failure: &RankFailure| (Reverse(failure.attempt), failure.secondary, failure.at_us);
+    let first = known.into_iter().chain([new]).min_by_key(order);
+    documents::save(transaction, FIRST_FAILURE, run, &first).await
+}

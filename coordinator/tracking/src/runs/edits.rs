@@ -1,0 +1,529 @@
+//! Runs as the API changes them for clients that keep no journal. A call is stored whole or not at all, and once however
+//! often it is repeated.
+
+use super::{reads, visibility};
+use crate::database::{Transaction, column, placeholders};
+use crate::documents::now_us;
+use crate::error::TrackingError;
+use crate::limits::MAX_KEYS_PER_RUN;
+use crate::metrics::points::Point;
+use crate::metrics::series::{self, OpenSeries};
+use crate::names::{check_key, check_path, is_tracked_run};
+use crate::store::Tracking;
+use crate::store::change::Outcome;
+use crate::views::param_text;
+use crate::views::{Artifact, Author, RunSummary};
+use sqlx::AssertSqlSafe;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// MLflow's tags for what a run has of its own here.
+const NAME: &str = "mlflow.runName";
+const PARENT: &str = "mlflow.parentRunId";
+
+/// Stored points with which those of a call are compared, where they are not newer than all of them: some milliseconds.
+const COMPARED_POINTS: u64 = 100_000;
+
+/// A run that a client begins.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NewRun {
+    /// Its id.
+    pub run: String,
+    /// Who begins it.
+    pub author: Author,
+    /// Name.
+    pub name: String,
+    /// Parent, when nested.
+    pub parent: Option<String>,
+    /// Experiment; empty: none.
+    pub experiment: String,
+    /// `running` or `scheduled`.
+    pub status: String,
+    /// When it began.
+    pub started_us: u64,
+    /// What the client says of itself: a JSON object.
+    pub context: serde_json::Value,
+    /// Tags.
+    pub tags: BTreeMap<String, String>,
+}
+
+/// What becomes of a run. What is absent stays.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct RunChange {
+    /// `running`, `scheduled`, `finished`, `failed` or `killed`.
+    pub status: Option<String>,
+    /// When it ended.
+    pub ended_us: Option<u64>,
+    /// Name.
+    pub name: Option<String>,
+    /// Whether it is deleted.
+    pub is_deleted: Option<bool>,
+}
+
+/// What a client logs in one call.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Batch {
+    /// Values by the name of their metric.
+    pub metrics: Vec<(String, Point)>,
+    /// Parameters as text. They never change.
+    pub params: Vec<(String, String)>,
+    /// Tags.
+    pub tags: Vec<(String, String)>,
+}
+
+/// A run that may be changed.
+struct Target {
+    id: i64,
+}
+
+impl Target {
+    async fn find(
+        transaction: &mut Transaction<'_>,
+        run: &str,
+        may_be_deleted: bool,
+    ) -> Outcome<Self> {
+        let found = reads::summary(transaction, run).await?;
+        Ok(Self::of(run, found, may_be_deleted))
+    }
+
+    fn of(
+        run: &str,
+        found: Option<(i64, RunSummary)>,
+        may_be_deleted: bool,
+    ) -> Result<Self, TrackingError> {
+        match found {
+            None => Err(TrackingError::Missing(format!(
+                "run {run:?} does not exist"
+            ))),
+            Some((_, found)) if found.is_deleted && !may_be_deleted => Err(TrackingError::Invalid(
+                format!("run {run} is deleted; restore it to change it"),
+            )),
+            Some((id, _)) => Ok(Self { id }),
+        }
+    }
+
+    async fn store(&self, transaction: &mut Transaction<'_>, batch: Batch) -> Outcome<()> {
+        let params = match self.new_params(transaction, batch.params).await? {
+            Ok(params) => params,
+            Err(refused) => return Ok(Err(refused)),
+        };
+        let metrics = match self.new_points(transaction, batch.metrics).await? {
+            Ok(metrics) => metrics,
+            Err(refused) => return Ok(Err(refused)),
+        };
+        self.store_params(transaction, params).await?;
+        for (name, value) in batch.tags {
+            self.set_tag(transaction, &name, &value).await?;
+        }
+        series::append(transaction, self.id, metrics).await?;
+        Ok(Ok(()))
+    }
+
+    async fn set_tag(
+        &self,
+        transaction: &mut Transaction<'_>,
+        name: &str,
+        value: &str,
+    ) -> Result<(), sqlx::Error> {
+        let statement = match name {
+            visibility::TAG => return visibility::set(transaction, self.id, value).await,
+            NAME => transaction.query("UPDATE tracked_run SET name = $2 WHERE id = $1"),
+            PARENT if is_tracked_run(value) => {
+                transaction.query("UPDATE tracked_run SET parent = $2 WHERE id = $1")
+            }
+            name => {
+                let statement = transaction.query(
+                    "INSERT INTO run_tag (run_id, value, name) VALUES ($1, $2, $3) \
+                     ON CONFLICT (run_id, name) DO UPDATE SET value = excluded.value",
+                );
+                let statement = statement.bind(self.id).bind(value).bind(name);
+                return statement.execute().await;
+            }
+        };
+        statement.bind(self.id).bind(value).execute().await
+    }
+
+    /// The parameters that are new; refused where one has another value already.
+    async fn new_params(
+        &self,
+        transaction: &mut Transaction<'_>,
+        params: Vec<(String, String)>,
+    ) -> Outcome<BTreeMap<String, String>> {
+        let mut new = BTreeMap::new();
+        if params.is_empty() {
+            return Ok(Ok(new));
+        }
+        let sql = format!(
+            "SELECT name, value FROM run_param WHERE run_id = $1 AND name IN {}",
+            placeholders(2, 1, params.len())
+        );
+        let query = transaction.query(AssertSqlSafe(sql)).bind(self.id);
+        let query = params
+            .iter()
+            .fold(query, |query, (name, _)| query.bind(name));
+        let stored: Vec<(String, String)> = query.fetch_all().await?;
+        let stored: HashMap<String, String> = stored
+            .into_iter()
+            .map(|(name, value)| (name, param_text(&value)))
+            .collect();
+        for (name, value) in params {
+            match stored.get(&name).or(new.get(&name)) {
+                Some(known) if *known != value => {
+                    return Ok(Err(TrackingError::Invalid(format!(
+                        "parameter {name:?} is {known:?} already, and parameters do not change; log {value:?} under \
+                         another name, or as a tag"
+                    ))));
+                }
+                Some(_) => {}
+                None => drop(new.insert(name, value)),
+            }
+        }
+        Ok(Ok(new))
+    }
+
+    async fn store_params(
+        &self,
+        transaction: &mut Transaction<'_>,
+        params: BTreeMap<String, String>,
+    ) -> Result<(), sqlx::Error> {
+        if params.is_empty() {
+            return Ok(());
+        }
+        let sql = format!(
+            "INSERT INTO run_param (run_id, name, value) VALUES {}",
+            transaction.rows(params.len(), 3)
+        );
+        let mut statement = transaction.query(AssertSqlSafe(sql));
+        for (name, value) in params {
+            let value = serde_json::Value::from(value).to_string();
+            statement = statement.bind(self.id).bind(&name).bind(&value);
+        }
+        statement.execute().await
+    }
+
+    /// Points by metric, without those that are stored already.
+    async fn new_points(
+        &self,
+        transaction: &mut Transaction<'_>,
+        metrics: Vec<(String, Point)>,
+    ) -> Outcome<Vec<OpenSeries>> {
+        let mut by_name: BTreeMap<String, Vec<Point>> = BTreeMap::new();
+        for (name, point) in metrics {
+            by_name.entry(name).or_default().push(point);
+        }
+        let mut found = series::find(transaction, self.id, by_name.keys()).await?;
+        let mut all = Vec::with_capacity(by_name.len());
+        for (name, mut points) in by_name {
+            let stored = found.remove(&name);
+            // A point behind the newest one cannot be there yet.
+            let is_behind = |point: &Point| {
+                let stored = stored.as_ref();
+                stored.is_none_or(|stored| place(point, &stored.latest) == Ordering::Greater)
+            };
+            let mut known = HashSet::new();
+            if let Some(stored) = stored.as_ref().filter(|_| !points.iter().all(is_behind)) {
+                let last = series::last_points(transaction, stored, COMPARED_POINTS).await?;
+                known.extend(last.iter().map(bits));
+            }
+            points.retain(|point| known.insert(bits(point)));
+            let newest = points
+                .iter()
+                .chain(stored.as_ref().map(|stored| &stored.latest));
+            let latest = newest.copied().max_by(place);
+            all.push(OpenSeries {
+                name,
+                stored,
+                points,
+                latest,
+            });
+        }
+        let new = all.iter().filter(|series| series.stored.is_none()).count();
+        if new > 0 {
+            let query = transaction.query("SELECT COUNT(*) FROM series WHERE run_id = $1");
+            let (held,): (i64,) = query.bind(self.id).fetch_one().await?;
+            if held as usize + new > MAX_KEYS_PER_RUN {
+                return Ok(Err(TrackingError::Invalid(format!(
+                    "the run has {held} metrics, and this would add {new}; allowed are {MAX_KEYS_PER_RUN}"
+                ))));
+            }
+        }
+        Ok(Ok(all))
+    }
+}
+
+/// Which of two points is the newer one.
+fn place(one: &Point, other: &Point) -> Ordering {
+    let at = |point: &Point| (point.step, point.time_us);
+    at(one)
+        .cmp(&at(other))
+        .then_with(|| one.value.total_cmp(&other.value))
+}
+
+fn bits(point: &Point) -> (i64, u64, u64) {
+    (point.step, point.time_us, point.value.to_bits())
+}
+
+impl Batch {
+    /// Refuses names that no journal may have either.
+    fn check(&self) -> Result<(), String> {
+        let metrics = self.metrics.iter().map(|(name, _)| ("metric", name));
+        let params = self.params.iter().map(|(name, _)| ("parameter", name));
+        let tags = self.tags.iter().map(|(name, _)| ("tag", name));
+        let mut all = metrics.chain(params).chain(tags);
+        all.try_for_each(|(kind, name)| check_key(kind, name))
+    }
+}
+
+impl Tracking {
+    /// Begins a run. [`TrackingError::Exists`]: it has begun already.
+    ///
+    /// # Errors
+    ///
+    /// What the database says.
+    pub async fn create_run(&self, run: NewRun) -> Result<(), TrackingError> {
+        if !is_tracked_run(&run.run) {
+            let why = format!("run {:?} is not the id of a run", run.run);
+            return Err(TrackingError::Invalid(why));
+        }
+        self.change(run.run.clone(), move |transaction| {
+            Box::pin(async move {
+                let query = transaction.query("SELECT id, status FROM tracked_run WHERE run = $1");
+                let known: Option<(i64, String)> = query.bind(&run.run).fetch_optional().await?;
+                if known.is_some_and(|(_, status)| status != "unknown") {
+                    let why = format!("run {} has begun already", run.run);
+                    return Ok(Err(TrackingError::Exists(why)));
+                }
+                // A run of the platform is known by what its node has measured.
+                let (id,): (i64,) = transaction
+                    .query(
+                        "INSERT INTO tracked_run \
+                         (run, user_name, tenant, name, parent, experiment, status, started_us, context) \
+                         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9) ON CONFLICT (run) DO UPDATE SET \
+                         name = excluded.name, parent = excluded.parent, experiment = excluded.experiment, \
+                         status = excluded.status, started_us = excluded.started_us, context = excluded.context \
+                         RETURNING id",
+                    )
+                    .bind(&run.run)
+                    .bind(&run.author.user)
+                    .bind(&run.author.tenant)
+                    .bind(&run.name)
+                    .bind(run.parent.as_deref())
+                    .bind(&run.experiment)
+                    .bind(&run.status)
+                    .bind(column(run.started_us))
+                    .bind(&run.context.to_string())
+                    .fetch_one()
+                    .await?;
+visibility::set_default(transaction, id, run.parent.as_deref()).await?;
+                for (name, value) in &run.tags {
+                    Target { id }.set_tag(transaction, name, value).await?;
+                }
+                Ok(Ok(()))
+            })
+        })
+        .await
+    }
+
+    /// Changes a run.
+    ///
+    /// # Errors
+    ///
+    /// [`TrackingError::Missing`], or what the database says.
+    pub async fn update_run(&self, run: &str, change: RunChange) -> Result<(), TrackingError> {
+        let name = run.to_owned();
+        self.change(run, move |transaction| {
+            Box::pin(async move {
+                let may_be_deleted = change.is_deleted.is_some();
+                let target = match Target::find(transaction, &name, may_be_deleted).await? {
+                    Ok(target) => target,
+                    Err(refused) => return Ok(Err(refused)),
+                };
+                let deleted_us = match change.is_deleted {
+                    Some(true) => "COALESCE(deleted_us, $5)",
+                    Some(false) => "NULLIF($5, $5)",
+                    None => "CASE WHEN $5 > 0 THEN deleted_us END",
+                };
+                let sql = format!(
+                    "UPDATE tracked_run SET status = COALESCE($2, status), ended_us = COALESCE($3, ended_us), \
+                     name = COALESCE($4, name), deleted_us = {deleted_us} WHERE id = $1"
+                );
+                let statement = transaction.query(AssertSqlSafe(sql));
+                let statement = statement.bind(target.id).bind(change.status.as_deref());
+                let statement = statement.bind(change.ended_us.map(column));
+                let statement = statement.bind(change.name.as_deref());
+                statement.bind(column(now_us())).execute().await?;
+                Ok(Ok(()))
+            })
+        })
+        .await
+    }
+
+    /// The first run of each user in an experiment, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// The database failed.
+    pub async fn first_runs_of(
+        &self,
+        experiment: &str,
+        with_deleted: bool,
+    ) -> Result<Vec<RunSummary>, TrackingError> {
+        let sql = format!(
+            "{} FROM tracked_run r WHERE r.id IN (SELECT MIN(id) FROM tracked_run \
+             WHERE experiment = $1 AND ($2 OR deleted_us IS NULL) GROUP BY user_name, tenant) ORDER BY r.id",
+            reads::RUN_COLUMNS
+        );
+        let mut snapshot = self.read().await?;
+        let query = snapshot.query(AssertSqlSafe(sql)).bind(experiment);
+        let rows: Vec<reads::RunRow> = query.bind(with_deleted).fetch_all().await?;
+        rows.into_iter().map(|row| Ok(row.summary()?)).collect()
+    }
+
+    /// Deletes or restores all runs of an experiment. Restored are those that were deleted with it.
+    ///
+    /// # Errors
+    ///
+    /// What the database says.
+    pub async fn delete_runs_of(
+        &self,
+        experiment: &str,
+        at_us: u64,
+        is_deleted: bool,
+    ) -> Result<(), TrackingError> {
+        let experiment = experiment.to_owned();
+        self.change(format!("experiment {experiment}"), move |transaction| {
+            Box::pin(async move {
+                let sql = match is_deleted {
+                    true => {
+                        "UPDATE tracked_run SET deleted_us = $2 WHERE experiment = $1 AND deleted_us IS NULL"
+                    }
+                    false => {
+                        "UPDATE tracked_run SET deleted_us = NULL WHERE experiment = $1 AND deleted_us = $2"
+                    }
+                };
+                let statement = transaction.query(sql).bind(&experiment);
+                statement.bind(column(at_us)).execute().await?;
+                Ok(Ok(()))
+            })
+        })
+        .await
+    }
+
+    /// Stores metrics, parameters and tags of a run: all of them, or none.
+    ///
+    /// # Errors
+    ///
+    /// The run is missing or deleted, a name is not allowed, a parameter has another value, or what the database says.
+    pub async fn log_batch(&self, run: &str, batch: Batch) -> Result<(), TrackingError> {
+        self.log_batch_if(run, batch, |_| Ok(())).await
+    }
+
+    /// [`log_batch`](Self::log_batch), unless `permit` refuses the run as it is stored (`None`: there is none). Asking in the
+    /// same transaction saves a read, which costs as much as the write.
+    ///
+    /// # Errors
+    ///
+    /// What `permit` says, or as `log_batch`.
+    pub async fn log_batch_if<E: From<TrackingError> + Send + 'static>(
+        &self,
+        run: &str,
+        batch: Batch,
+        permit: impl FnOnce(Option<&RunSummary>) -> Result<(), E> + Send + 'static,
+    ) -> Result<(), E> {
+        batch.check().map_err(TrackingError::Invalid)?;
+        let name = run.to_owned();
+        self.change(run, move |transaction| {
+            Box::pin(async move {
+                let found = reads::summary(transaction, &name).await?;
+                if let Err(refused) = permit(found.as_ref().map(|(_, summary)| summary)) {
+                    return Ok(Ok(Err(refused)));
+                }
+                let stored = match Target::of(&name, found, false) {
+                    Ok(target) => target.store(transaction, batch).await?,
+                    Err(refused) => Err(refused),
+                };
+                Ok(stored.map(Ok))
+            })
+        })
+        .await?
+    }
+
+    /// Removes a tag of a run.
+    ///
+    /// # Errors
+    ///
+    /// [`TrackingError::Missing`], or what the database says.
+    pub async fn remove_tag(&self, run: &str, tag: &str) -> Result<(), TrackingError> {
+        let (name, tag) = (run.to_owned(), tag.to_owned());
+        self.change(run, move |transaction| {
+            Box::pin(async move {
+                let target = match Target::find(transaction, &name, false).await? {
+                    Ok(target) => target,
+                    Err(refused) => return Ok(Err(refused)),
+                };
+                let statement = transaction
+                    .query("DELETE FROM run_tag WHERE run_id = $1 AND name = $2 RETURNING name");
+                let statement = statement.bind(target.id).bind(&tag);
+                let removed: Option<(String,)> = statement.fetch_optional().await?;
+                let missing = || TrackingError::Missing(format!("run {name} has no tag {tag:?}"));
+                Ok(removed.map(drop).ok_or_else(missing))
+            })
+        })
+        .await
+    }
+
+    /// Keeps a file of a run, in place of the one at its path.
+    ///
+    /// # Errors
+    ///
+    /// The run is missing, the path is not allowed, or what the database says.
+    pub async fn keep_artifact(&self, run: &str, file: Artifact) -> Result<(), TrackingError> {
+        check_path(&file.path).map_err(TrackingError::Invalid)?;
+        let name = run.to_owned();
+        self.change(run, move |transaction| {
+            Box::pin(async move {
+                let target = match Target::find(transaction, &name, false).await? {
+                    Ok(target) => target,
+                    Err(refused) => return Ok(Err(refused)),
+                };
+                let statement = transaction.query(
+                    "INSERT INTO artifact (run_id, path, sha256, size_bytes) VALUES ($1, $2, $3, $4) \
+                     ON CONFLICT (run_id, path) DO UPDATE SET \
+                     sha256 = excluded.sha256, size_bytes = excluded.size_bytes",
+                );
+                let statement = statement.bind(target.id).bind(&file.path).bind(&file.sha256);
+                statement.bind(column(file.size_bytes)).execute().await?;
+                Ok(Ok(()))
+            })
+        })
+        .await
+    }
+
+    /// Removes files of a run: these paths.
+    ///
+    /// # Errors
+    ///
+    /// The run is missing, or what the database says.
+    pub async fn remove_artifacts(
+        &self,
+        run: &str,
+        paths: Vec<String>,
+    ) -> Result<(), TrackingError> {
+        let name = run.to_owned();
+        self.change(run, move |transaction| {
+            Box::pin(async move {
+                let target = match Target::find(transaction, &name, false).await? {
+                    Ok(target) => target,
+                    Err(refused) => return Ok(Err(refused)),
+                };
+                for path in paths {
+                    let statement =
+                        transaction.query("DELETE FROM artifact WHERE run_id = $1 AND path = $2");
+                    statement.bind(target.id).bind(&path).execute().await?;
+                }
+                Ok(Ok(()))
+            })
+        })
+        .await
+    }
+}

@@ -1,0 +1,8 @@
+//! Tracked runs: writes from journals and from the API, and reads.
+
+pub(crate) mod append;
+pub(crate) mod details;
+pub(crate) mod edits;
+pub(crate) mod outputs;
+pub(crate) mod reads;
+pub(crate) mod visibility;

@@ -1,0 +1,580 @@
+//! Reads of what is tracked: runs, their newest metrics, series, models.
+
+use crate::checkpoints::curve::Superseded;
+use crate::database::{Transaction, Value, column, record};
+use crate::error::TrackingError;
+use crate::metrics::points::{CHUNK_POINTS, Point, Thinner, unpack};
+use crate::store::Tracking;
+use crate::views::{
+    Artifact, Latest, ModelVersion, Progress, Referrer, RegisteredModel, RunSummary, Series,
+    TrackedRun,
+};
+use crate::{MAX_SERIES_POINTS, checkpoints};
+use futures::TryStreamExt;
+use sqlx::AssertSqlSafe;
+use std::collections::{BTreeMap, HashMap};
+
+/// Runs whose records are read by one statement.
+const FILLED_AT_ONCE: usize = 1_000;
+
+/// The beginning of a statement that reads `tracked_run r`.
+pub(crate) const RUN_COLUMNS: &str = "SELECT r.id, r.run, r.user_name, r.tenant, r.name, r.parent, r.status, \
+                                      r.started_us, r.ended_us, r.error, r.context, r.progress_done, \
+                                      r.progress_total, r.experiment, r.deleted_us, r.visibility";
+
+impl Tracking {
+    /// Everything tracked of a run but its points. `None`: nothing was ever recorded.
+    pub async fn run(&self, run: &str) -> Result<Option<TrackedRun>, TrackingError> {
+        let mut snapshot = self.read().await?;
+        let Some((id, summary)) = summary(&mut snapshot, run).await? else {
+            return Ok(None);
+        };
+        let page = vec![(id, summary)];
+        let mut runs = fill(&mut snapshot, page, true).await?;
+        let Some(run) = runs.pop() else {
+            return Ok(None);
+        };
+        Ok(Some(TrackedRun {
+            artifacts: artifacts(&mut snapshot, id).await?,
+            models: versions(&mut snapshot, "WHERE m.run_id = $1", id).await?,
+            ..run
+        }))
+    }
+
+    /// A run without its tags and all that it has recorded. `None`: nothing was ever recorded.
+    pub async fn summary(&self, run: &str) -> Result<Option<RunSummary>, TrackingError> {
+        let found = summary(&mut self.read().await?, run).await?;
+        Ok(found.map(|(_, summary)| summary))
+    }
+
+    /// Every run whose script has set a tag to a value.
+    pub async fn tagged(&self, key: &str, value: &str) -> Result<Vec<String>, TrackingError> {
+        let statement = "SELECT r.run FROM run_tag t JOIN tracked_run r ON r.id = t.run_id \
+                         WHERE t.name = $1 AND t.value = $2";
+        let mut snapshot = self.read().await?;
+        let query = snapshot.query(statement).bind(key).bind(value);
+        let runs: Vec<(String,)> = query.fetch_all().await?;
+        Ok(runs.into_iter().map(|(run,)| run).collect())
+    }
+
+    /// Newest point of each series of a run, and its progress: what a watch shows. Empty for a run
+    /// that nothing was recorded of.
+    pub async fn latest(
+        &self,
+        run: &str,
+    ) -> Result<(BTreeMap<String, Latest>, Option<Progress>), TrackingError> {
+        let mut snapshot = self.read().await?;
+        let row: Option<(i64, Option<i64>, Option<i64>)> = snapshot
+            .query("SELECT id, progress_done, progress_total FROM tracked_run WHERE run = $1")
+            .bind(run)
+            .fetch_optional()
+            .await?;
+        let Some((id, done, total)) = row else {
+            return Ok(Default::default());
+        };
+        let metrics = latest(&mut snapshot, id).await?;
+        Ok((metrics, progress(done, total)))
+    }
+
+    /// Content address of one artifact of a run, by its path.
+    pub async fn artifact(&self, run: &str, path: &str) -> Result<Option<String>, TrackingError> {
+        let found: Option<(String,)> = self
+            .read()
+            .await?
+            .query(
+                "SELECT a.sha256 FROM artifact a JOIN tracked_run r ON r.id = a.run_id \
+             WHERE r.run = $1 AND a.path = $2",
+            )
+            .bind(run)
+            .bind(path)
+            .fetch_optional()
+            .await?;
+        Ok(found.map(|(sha256,)| sha256))
+    }
+
+    /// Every artifact of a run, by path.
+    pub async fn artifacts(&self, run: &str) -> Result<Vec<Artifact>, TrackingError> {
+        let mut snapshot = self.read().await?;
+        let query = snapshot.query("SELECT id FROM tracked_run WHERE run = $1");
+        let known: Option<(i64,)> = query.bind(run).fetch_optional().await?;
+        match known {
+            Some((id,)) => Ok(artifacts(&mut snapshot, id).await?),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Runs that keep this blob as an artifact, and those that registered a model that has it as a file.
+    pub async fn referrers(&self, sha256: &str) -> Result<Vec<Referrer>, TrackingError> {
+        let mut snapshot = self.read().await?;
+        let of_runs: Vec<(String, String, String, String)> = snapshot
+            .query(
+                "SELECT DISTINCT r.run, r.user_name, r.tenant, COALESCE(r.visibility, '') FROM artifact a \
+                 JOIN tracked_run r ON r.id = a.run_id WHERE a.sha256 = $1",
+            )
+            .bind(sha256)
+            .fetch_all()
+            .await?;
+        // Files of models are a text each: there are few models beside runs.
+        let of_models: Vec<(String, String, String, String)> = snapshot
+            .query(
+                "SELECT r.run, r.user_name, r.tenant, m.tenant FROM model_version v \
+                 JOIN tracked_run r ON r.id = v.run_id JOIN model m ON m.name = v.name \
+                 WHERE v.files LIKE $1",
+            )
+            .bind(&format!("%\"{sha256}\"%"))
+            .fetch_all()
+            .await?;
+        let of_runs = of_runs
+            .into_iter()
+            .map(|(run, user, tenant, visibility)| Referrer {
+                is_shared: is_shared(Some(&visibility), ""),
+                run,
+                user,
+                tenant,
+                model_owner: None,
+            });
+        let of_models = of_models
+            .into_iter()
+            .map(|(run, user, tenant, owner)| Referrer {
+                run,
+                user,
+                tenant,
+                model_owner: Some(owner),
+                is_shared: false,
+            });
+        Ok(of_runs.chain(of_models).collect())
+    }
+
+    /// Points of one metric, at most `max_points` (and never above [`MAX_SERIES_POINTS`]). A longer
+    /// series is thinned as it streams by, in memory that does not depend on its length. `None`: the
+    /// run has no such metric.
+    pub async fn series(
+        &self,
+        run: &str,
+        key: &str,
+        max_points: usize,
+    ) -> Result<Option<Series>, TrackingError> {
+        // One moment for the count and the chunks.
+        let mut snapshot = self.read().await?;
+        let row: Option<(i64, i64)> = snapshot
+            .query(
+                "SELECT s.id, s.points FROM series s JOIN tracked_run r ON r.id = s.run_id \
+             WHERE r.run = $1 AND s.name = $2",
+            )
+            .bind(run)
+            .bind(key)
+            .fetch_optional()
+            .await?;
+        let Some((id, count)) = row else {
+            return Ok(None);
+        };
+        let stored = StoredSeries {
+            id,
+            count: count as u64,
+            run,
+            key,
+        };
+        let resumes = checkpoints::load(&mut snapshot, run).await?.resumes;
+        let mut superseded = Superseded::new(key, &resumes);
+        let mut count = stored.count;
+        if let Some(superseded) = &mut superseded {
+            stored
+                .scan(&mut snapshot, |point| superseded.observe(point))
+                .await?;
+            stored
+                .scan(&mut snapshot, |point| {
+                    count -= u64::from(superseded.contains(point))
+                })
+                .await?;
+        }
+        let mut thinner = Thinner::new(count, max_points.min(MAX_SERIES_POINTS));
+        let push = |point| {
+            if !superseded
+                .as_ref()
+                .is_some_and(|superseded| superseded.contains(point))
+            {
+                thinner.push(point);
+            }
+        };
+        stored.scan(&mut snapshot, push).await?;
+        Ok(Some(Series {
+            count,
+            points: thinner.finish(),
+        }))
+    }
+
+    /// Some points of a metric in the order logged, and how many there are. Without the metric there are none.
+    pub async fn points(
+        &self,
+        run: &str,
+        key: &str,
+        skip: u64,
+        limit: usize,
+    ) -> Result<(Vec<Point>, u64), TrackingError> {
+        let mut snapshot = self.read().await?;
+        let series = snapshot.query(
+            "SELECT s.id, s.points FROM series s JOIN tracked_run r ON r.id = s.run_id \
+             WHERE r.run = $1 AND s.name = $2",
+        );
+        let series: Option<(i64, i64)> = series.bind(run).bind(key).fetch_optional().await?;
+        let Some((id, total)) = series else {
+            return Ok((Vec::new(), 0));
+        };
+        let end = skip.saturating_add(limit as u64);
+        let chunks: Vec<(i64, Vec<u8>)> = snapshot
+            .query(
+                "SELECT first_point, packed FROM chunk \
+                 WHERE series_id = $1 AND first_point < $2 AND first_point > $3 ORDER BY first_point",
+            )
+            .bind(id)
+            .bind(column(end))
+            // No chunk is longer.
+            .bind(column(skip) - CHUNK_POINTS as i64)
+            .fetch_all()
+            .await?;
+        let mut points = Vec::new();
+        for (first, packed) in chunks {
+            let mut chunk = Vec::new();
+            unpack(&packed, &mut chunk).map_err(|error| {
+                let what =
+                    format!("metric {key:?} of {run} cannot be read at point {first}: {error}");
+                TrackingError::Damaged(what)
+            })?;
+            let numbered = (first as u64..).zip(chunk);
+            let wanted = numbered.filter(|(at, _)| (skip..end).contains(at));
+            points.extend(wanted.map(|(_, point)| point));
+        }
+        Ok((points, total as u64))
+    }
+
+    /// Every registered model, by name.
+    pub async fn models(&self) -> Result<Vec<RegisteredModel>, TrackingError> {
+        let mut snapshot = self.read().await?;
+        let mut models: Vec<RegisteredModel> = Vec::new();
+        for version in versions(&mut snapshot, "WHERE m.version > $1", 0_i64).await? {
+            match models.last_mut() {
+                Some(model) if model.name == version.name => model.versions.push(version),
+                _ => models.push(RegisteredModel {
+                    tenant: owner(&mut snapshot, &version.name).await?,
+                    name: version.name.clone(),
+                    versions: vec![version],
+                }),
+            }
+        }
+        Ok(models)
+    }
+
+    /// The tenant of a model and its last version; empty and 0: it is not registered.
+    pub(crate) async fn last_version(&self, name: &str) -> Result<(String, u64), TrackingError> {
+        let mut snapshot = self.read().await?;
+        let known: Option<(String, i64)> = snapshot
+            .query(
+                "SELECT m.tenant, COALESCE(MAX(v.version), 0) FROM model m \
+                 LEFT JOIN model_version v ON v.name = m.name WHERE m.name = $1 GROUP BY m.tenant",
+            )
+            .bind(name)
+            .fetch_optional()
+            .await?;
+        let (tenant, version) = known.unwrap_or_default();
+        Ok((tenant, version as u64))
+    }
+
+    /// One registered model with its versions, oldest first.
+    pub async fn model(&self, name: &str) -> Result<Option<RegisteredModel>, TrackingError> {
+        let mut snapshot = self.read().await?;
+        let versions = versions(&mut snapshot, "WHERE m.name = $1", name).await?;
+        if versions.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(RegisteredModel {
+            tenant: owner(&mut snapshot, name).await?,
+            name: name.to_owned(),
+            versions,
+        }))
+    }
+}
+
+struct StoredSeries<'a> {
+    id: i64,
+    count: u64,
+    run: &'a str,
+    key: &'a str,
+}
+
+impl StoredSeries<'_> {
+    /// Streams all points in the order logged.
+    async fn scan(
+        &self,
+        snapshot: &mut Transaction<'_>,
+        mut visit: impl FnMut(Point),
+    ) -> Result<(), TrackingError> {
+        let Self {
+            id,
+            count,
+            run,
+            key,
+        } = *self;
+        let damaged = |at: u64, why: &str| {
+            TrackingError::Damaged(format!(
+                "metric {key:?} of {run} cannot be read whole: at point {at} of {count} its database is damaged on the \
+                 disk ({why}); its newest value and other metrics can be read. Restore the database from a backup to \
+                 have all of it"
+            ))
+        };
+        let mut chunks = snapshot
+            .query(
+                "SELECT first_point, packed FROM chunk WHERE series_id = $1 ORDER BY first_point",
+            )
+            .bind(id)
+            .fetch::<(i64, Vec<u8>)>();
+        let (mut points, mut read) = (Vec::new(), 0);
+        while let Some((first, packed)) = chunks.try_next().await? {
+            if first as u64 != read {
+                return Err(damaged(read, "some are missing"));
+            }
+            points.clear();
+            unpack(&packed, &mut points).map_err(|error| damaged(read, &error.to_string()))?;
+            points.iter().for_each(|&point| visit(point));
+            read += points.len() as u64;
+        }
+        if read != count {
+            return Err(damaged(read, "some are missing"));
+        }
+        Ok(())
+    }
+}
+
+/// A run without its tags, and the id of its row.
+pub(crate) async fn summary(
+    transaction: &mut Transaction<'_>,
+    run: &str,
+) -> Result<Option<(i64, RunSummary)>, sqlx::Error> {
+    let sql = format!("{RUN_COLUMNS} FROM tracked_run r WHERE run = $1");
+    let query = transaction.query(AssertSqlSafe(sql)).bind(run);
+    let row: Option<RunRow> = query.fetch_optional().await?;
+    row.map(|row| Ok((row.id, row.summary()?))).transpose()
+}
+
+fn json<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, sqlx::Error> {
+    serde_json::from_str(text).map_err(|error| sqlx::Error::Decode(error.into()))
+}
+
+fn progress(done: Option<i64>, total: Option<i64>) -> Option<Progress> {
+    Some(Progress {
+        done: done? as u64,
+        total: total? as u64,
+    })
+}
+
+record! {
+    /// What [`RUN_COLUMNS`] selects.
+    pub(crate) struct RunRow {
+        pub id: i64,
+        pub run: String,
+        pub user_name: String,
+        pub tenant: String,
+        pub name: String,
+        pub parent: Option<String>,
+        pub status: String,
+        pub started_us: i64,
+        pub ended_us: Option<i64>,
+        pub error: Option<String>,
+        pub context: String,
+        pub progress_done: Option<i64>,
+        pub progress_total: Option<i64>,
+        pub experiment: String,
+        pub deleted_us: Option<i64>,
+        pub visibility: Option<String>,
+    }
+}
+
+impl RunRow {
+    /// How many columns it is read from.
+    pub(crate) const COLUMNS: usize = 16;
+
+    /// The run without its tags.
+    pub(crate) fn summary(self) -> Result<RunSummary, sqlx::Error> {
+        Ok(RunSummary {
+            run: self.run,
+            name: self.name,
+            parent: self.parent,
+            status: self.status,
+            user: self.user_name,
+            tenant: self.tenant,
+            started_us: self.started_us as u64,
+            ended_us: self.ended_us.map(|ended| ended as u64),
+            error: self.error,
+            context: json(&self.context)?,
+            tags: BTreeMap::new(),
+            progress: progress(self.progress_done, self.progress_total),
+            is_shared: is_shared(self.visibility.as_deref(), &self.experiment),
+            experiment: self.experiment,
+            is_deleted: self.deleted_us.is_some(),
+        })
+    }
+}
+
+/// Numbers as SQL takes them behind `IN`.
+pub(crate) fn in_list(ids: impl Iterator<Item = i64>) -> String {
+    let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
+    format!("({})", ids.join(","))
+}
+
+/// Adds to runs what they have recorded: tags, and `with_details` parameters and newest metrics, too.
+pub(crate) async fn fill(
+    snapshot: &mut Transaction<'_>,
+    page: Vec<(i64, RunSummary)>,
+    with_details: bool,
+) -> Result<Vec<TrackedRun>, sqlx::Error> {
+    let mut places = HashMap::with_capacity(page.len());
+    let mut runs = Vec::with_capacity(page.len());
+    for (at, (id, summary)) in page.into_iter().enumerate() {
+        places.insert(id, at);
+        runs.push(TrackedRun {
+            summary,
+            params: BTreeMap::new(),
+            metrics: BTreeMap::new(),
+            artifacts: Vec::new(),
+            models: Vec::new(),
+        });
+    }
+    // One row for each run: to hand over a row costs more than to find it.
+    let of_run = |table: &str, columns: &str| {
+        let list = snapshot.as_json(columns);
+        format!("(SELECT {list} FROM {table} WHERE run_id = r.id)")
+    };
+    let tags = of_run("run_tag", "name, value");
+    let details = match with_details {
+        true => {
+            let latest = "name, points, latest_step, latest_time_us, latest_bits";
+            let (params, metrics) = (of_run("run_param", "name, value"), of_run("series", latest));
+            format!("{params}, {metrics}")
+        }
+        false => "'[]', '[]'".to_owned(),
+    };
+    let ids: Vec<i64> = places.keys().copied().collect();
+    for ids in ids.chunks(FILLED_AT_ONCE) {
+        let ids = in_list(ids.iter().copied());
+        let sql = format!("SELECT r.id, {tags}, {details} FROM tracked_run r WHERE r.id IN {ids}");
+        let query = snapshot.query(AssertSqlSafe(sql)).once();
+        let rows: Vec<(i64, List, List, List)> = query.fetch_all().await?;
+        for (id, tags, params, metrics) in rows {
+            let run = &mut runs[places[&id]];
+            run.summary.tags.extend(rows_of::<(String, String)>(tags)?);
+            for (name, value) in rows_of::<(String, String)>(params)? {
+                run.params.insert(name, json(&value)?);
+            }
+            for (name, points, step, time_us, bits) in rows_of(metrics)? {
+                run.metrics
+                    .insert(name, newest(points, step, time_us, bits));
+            }
+        }
+    }
+    Ok(runs)
+}
+
+/// What [`Transaction::as_json`] makes of rows.
+type List = Option<String>;
+
+fn rows_of<T: serde::de::DeserializeOwned>(list: List) -> Result<Vec<T>, sqlx::Error> {
+    list.map_or(Ok(Vec::new()), |list| json(&list))
+}
+
+fn newest(points: i64, step: i64, time_us: i64, bits: i64) -> Latest {
+    Latest {
+        point: Point {
+            step,
+            time_us: time_us as u64,
+            value: f64::from_bits(bits as u64),
+        },
+        count: points as u64,
+    }
+}
+
+async fn latest(
+    snapshot: &mut Transaction<'_>,
+    run_id: i64,
+) -> Result<BTreeMap<String, Latest>, sqlx::Error> {
+    let rows: Vec<(String, i64, i64, i64, i64)> = snapshot
+        .query(
+            "SELECT name, points, latest_step, latest_time_us, latest_bits FROM series \
+         WHERE run_id = $1",
+        )
+        .bind(run_id)
+        .fetch_all()
+        .await?;
+    let newest = |(name, points, step, time_us, bits)| (name, newest(points, step, time_us, bits));
+    Ok(rows.into_iter().map(newest).collect())
+}
+
+async fn artifacts(
+    snapshot: &mut Transaction<'_>,
+    run_id: i64,
+) -> Result<Vec<Artifact>, sqlx::Error> {
+    let rows: Vec<(String, String, i64)> = snapshot
+        .query("SELECT path, sha256, size_bytes FROM artifact WHERE run_id = $1 ORDER BY path")
+        .bind(run_id)
+        .fetch_all()
+        .await?;
+    Ok(rows
+        .into_iter()
+        .map(|(path, sha256, size_bytes)| Artifact {
+            path,
+            sha256,
+            size_bytes: size_bytes as u64,
+        })
+        .collect())
+}
+
+/// The tenant that owns a model's name; empty when not known.
+async fn owner(snapshot: &mut Transaction<'_>, model: &str) -> Result<String, sqlx::Error> {
+    let owner: Option<(String,)> = snapshot
+        .query("SELECT tenant FROM model WHERE name = $1")
+        .bind(model)
+        .fetch_optional()
+        .await?;
+    Ok(owner.unwrap_or_default().0)
+}
+
+/// Model versions that `filter`, one of the few written above, lets through; by name, oldest first.
+async fn versions(
+    snapshot: &mut Transaction<'_>,
+    filter: &'static str,
+    value: impl Into<Value<'_>>,
+) -> Result<Vec<ModelVersion>, sqlx::Error> {
+    /// Name, version, run, framework, manifest, files, time.
+    type Row = (String, i64, String, String, String, String, i64);
+    let rows: Vec<Row> = snapshot
+        .query(AssertSqlSafe(format!(
+            "SELECT m.name, m.version, r.run, m.framework, m.manifest, m.files, m.created_us \
+         FROM model_version m JOIN tracked_run r ON r.id = m.run_id {filter} \
+         ORDER BY m.name, m.version"
+        )))
+        .bind(value)
+        .fetch_all()
+        .await?;
+    rows.into_iter()
+        .map(
+            |(name, version, run, framework, manifest, files, created_us)| {
+                Ok(ModelVersion {
+                    name,
+                    version: version as u64,
+                    run,
+                    framework,
+                    created_us: created_us as u64,
+                    manifest: json(&manifest)?,
+                    files: json(&files)?,
+                })
+            },
+        )
+        .collect()
+}
+
+pub(crate) const TENANT: &str = "tenant";
+
+pub(crate) const PRIVATE: &str = "private";
+
+/// Interprets the stored column. Earlier releases shared only the runs of experiments.
+pub(crate) fn is_shared(visibility: Option<&str>, experiment: &str) -> bool {
+    visibility.map_or(!experiment.is_empty(), |value| value == TENANT)
+}

@@ -1,0 +1,81 @@
+//! Changes that come in no journal and are no books: the API's own. The writer stores them in the same transactions.
+
+use super::handle::closed;
+use super::requests::{Change, Write};
+use crate::database::Transaction;
+use crate::error::TrackingError;
+use crate::store::Tracking;
+use futures::future::BoxFuture;
+use tokio::sync::oneshot;
+
+/// The size of a change is not known in advance. Most are far smaller than this.
+const ESTIMATED_BYTES: usize = 1 << 20;
+
+/// What a change answers, and that it was refused. One that is refused has written nothing: others share its transaction.
+pub(crate) type Outcome<T> = Result<Result<T, TrackingError>, sqlx::Error>;
+
+struct Job<T, F> {
+    lock: String,
+    work: Option<F>,
+    outcome: Option<Result<T, TrackingError>>,
+    reply: oneshot::Sender<Result<T, TrackingError>>,
+}
+
+impl<T, F> Change for Job<T, F>
+where
+    T: Send + 'static,
+    F: for<'a, 'c> FnOnce(&'a mut Transaction<'c>) -> BoxFuture<'a, Outcome<T>> + Send,
+{
+    fn lock(&self) -> &str {
+        &self.lock
+    }
+
+    fn store<'a, 'c>(
+        &'a mut self,
+        transaction: &'a mut Transaction<'c>,
+    ) -> BoxFuture<'a, Result<(), sqlx::Error>> {
+        Box::pin(async move {
+            if let Some(work) = self.work.take() {
+                self.outcome = Some(work(transaction).await?);
+            }
+            Ok(())
+        })
+    }
+
+    fn fail(&mut self, error: TrackingError) {
+        self.outcome = Some(Err(error));
+    }
+
+    fn answer(self: Box<Self>) {
+        let outcome = self.outcome.unwrap_or_else(|| Err(closed()));
+        // Whoever has gone away does not need it.
+        let _ = self.reply.send(outcome);
+    }
+}
+
+impl Tracking {
+    /// Has the writer do something, while no other coordinator changes what `lock` names. Where that is a run, those who
+    /// follow it are told.
+    pub(crate) async fn change<T, F>(
+        &self,
+        lock: impl Into<String>,
+        work: F,
+    ) -> Result<T, TrackingError>
+    where
+        T: Send + 'static,
+        F: for<'a, 'c> FnOnce(&'a mut Transaction<'c>) -> BoxFuture<'a, Outcome<T>>
+            + Send
+            + 'static,
+    {
+        let _reservation = self.admit(ESTIMATED_BYTES)?;
+        let (reply, answer) = oneshot::channel();
+        self.write(Write::Change(Box::new(Job {
+            lock: lock.into(),
+            work: Some(work),
+            outcome: None,
+            reply,
+        })))
+        .await?;
+        answer.await.map_err(|_| closed())?
+    }
+}

@@ -1,0 +1,7 @@
+//! The handle of an open store, and the requests that it sends to the writer task.
+
+pub(crate) mod change;
+pub(crate) mod handle;
+pub(crate) mod requests;
+
+pub use handle::{Numbering, Tracking};

@@ -1,0 +1,180 @@
+//! Several coordinators on one PostgreSQL: a leader that does not know yet that it is none, journals
+//! that come in through any member, and all of them killed at any point.
+
+use crate::accounting::audit::audit_after;
+use crate::backends::Place;
+use crate::{ana, points_line, steps};
+use bytes::Bytes;
+use coordinator_tracking::{Database, Tracking, TrackingError};
+use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
+use proptest::prelude::*;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Records that the state made of its log, the same in every member.
+const RECORDS: u64 = 400;
+
+fn record(sequence: u64) -> OutboxRecord {
+    OutboxRecord {
+        sequence,
+        at_us: sequence * 10,
+        body: OutboxBody::Audit(AuditEntry {
+            sequence,
+            at_us: sequence * 10,
+            actor: "user:ana".into(),
+            action: "run.submit".into(),
+            subject: format!("run-{sequence}"),
+            detail: "{}".into(),
+            previous: "00".into(),
+            hash: "ff".into(),
+        }),
+    }
+}
+
+/// How one member leads: each of its lives ends by a kill after so many microseconds, but the last.
+#[derive(Debug, Clone)]
+struct Leader {
+    lives_us: Vec<u64>,
+    batch: u64,
+    /// How many acknowledged records it has not heard to be so.
+    behind: u64,
+}
+
+fn leader() -> impl Strategy<Value = Leader> {
+    let lives = proptest::collection::vec(0..60_000_u64, 0..6);
+    (lives, 1..150_u64, 0..100_u64).prop_map(|(lives_us, batch, behind)| Leader {
+        lives_us,
+        batch,
+        behind,
+    })
+}
+
+impl Leader {
+    /// A process of its own in all that matters: with its runtime every task ends where it stands, and
+    /// its connections close without a word.
+    fn lead(&self, database: &Database, acknowledged: &AtomicU64) {
+        let lives = self.lives_us.iter().copied().map(Duration::from_micros);
+        for life in lives.chain([Duration::from_secs(60)]) {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
+            let exported = async { self.export(database, acknowledged).await };
+            let done = runtime.block_on(async { tokio::time::timeout(life, exported).await });
+            if done.is_ok() {
+                return;
+            }
+        }
+        panic!("the outbox was not exported within a minute");
+    }
+
+    async fn export(&self, database: &Database, acknowledged: &AtomicU64) {
+        let tracking = Tracking::open(database).await.unwrap();
+        loop {
+            let known = acknowledged.load(Ordering::SeqCst);
+            if known == RECORDS {
+                return;
+            }
+            let first = known.saturating_sub(self.behind) + 1;
+            let batch: Vec<_> = (first..=RECORDS.min(first + self.batch + self.behind))
+                .map(record)
+                .collect();
+            let through = tracking.export(&batch).await.unwrap();
+            acknowledged.fetch_max(through, Ordering::SeqCst);
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 25, ..ProptestConfig::default() })]
+
+    #[test]
+    fn two_leaders_that_export_one_outbox_and_are_killed_neither_lose_nor_double_a_record_on_postgres(
+        leaders in [leader(), leader()],
+    ) {
+        let Some(place) = Place::postgres() else {
+            return Ok(());
+        };
+        let database = place.database();
+        let acknowledged = AtomicU64::new(0);
+        std::thread::scope(|scope| {
+            for leader in &leaders {
+                scope.spawn(|| leader.lead(&database, &acknowledged));
+            }
+        });
+        let found = audited(&database);
+        prop_assert_eq!(found, (1..=RECORDS).collect::<Vec<_>>());
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn audited(database: &Database) -> Vec<u64> {
+    let tracking = Tracking::open(database).await.unwrap();
+    assert_eq!(tracking.export_watermark().await, Ok(RECORDS));
+    let entries = audit_after(&tracking, 0).await;
+    entries.into_iter().map(|entry| entry.sequence).collect()
+}
+
+/// Sends a journal of `records` lines through both members at once, each from where it believes the
+/// journal to stand.
+async fn send(members: &[Tracking; 2], run: &str, writer: &str, line: impl Fn(u64) -> String) {
+    const RECORDS: u64 = 40;
+    let through = async |member: &Tracking, at_once: u64| {
+        let mut watermark = 0;
+        while watermark < RECORDS {
+            let lines: String = (watermark + 1..=RECORDS.min(watermark + at_once))
+                .map(&line)
+                .collect();
+            let sent = member
+                .append_journal(run, &ana("research"), writer, Bytes::from(lines))
+                .await;
+            watermark = match sent {
+                Ok(appended) => appended.watermark,
+                Err(TrackingError::Gap { watermark, .. }) => watermark,
+                Err(error) => panic!("{error}"),
+            };
+        }
+    };
+    tokio::join!(through(&members[0], 3), through(&members[1], 7));
+}
+
+#[tokio::test]
+async fn journals_sent_through_two_members_at_once_are_stored_once_and_in_order_on_postgres() {
+    let Some(place) = Place::postgres() else {
+        return;
+    };
+    let members = [place.open().await, place.open().await];
+    let model = |sequence| {
+        format!(
+            r#"{{"s":{sequence},"k":"model","name":"churn","framework":"sklearn","manifest":{{}},"files":[]}}"#
+        ) + "\n"
+    };
+    // Two writers share a metric of one run, and two runs the versions of one model.
+    tokio::join!(
+        send(&members, "run-1", "w-1", |at| points_line(
+            at,
+            "a",
+            at * 2,
+            2
+        )),
+        send(&members, "run-1", "w-2", |at| points_line(
+            at,
+            "a",
+            1000 + at * 2,
+            2
+        )),
+        send(&members, "run-2", "w-1", model),
+        send(&members, "run-3", "w-1", model),
+    );
+    let stored = steps(&members[0], "a").await;
+    let (first, second): (Vec<i64>, Vec<i64>) = stored.iter().partition(|&&step| step < 1000);
+    assert_eq!(first, (2..82).collect::<Vec<_>>());
+    assert_eq!(second, (1002..1082).collect::<Vec<_>>());
+    let model = members[1].model("churn").await.unwrap().unwrap();
+    let versions: Vec<u64> = model
+        .versions
+        .iter()
+        .map(|version| version.version)
+        .collect();
+    assert_eq!(versions, (1..=80).collect::<Vec<_>>());
+}

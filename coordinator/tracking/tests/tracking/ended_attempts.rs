@@ -1,0 +1,91 @@
+//! What an attempt that is over may still say: what it recorded while it held its devices, and nothing that is the next
+//! attempt's to say.
+
+use crate::backends::{Place, on_each_database};
+use crate::{ana, append, points_line, steps};
+use bytes::Bytes;
+use coordinator_tracking::{Past, Tracking};
+
+on_each_database!(
+    what_was_recorded_before_the_end_is_taken_and_nothing_after_it,
+    an_earlier_attempt_writes_nothing_over_what_the_next_has_said,
+);
+
+/// As [`points_line`] has them: the time of the point with this number.
+const FIRST_US: u64 = 1_700_000_000_000_000;
+
+async fn append_past(tracking: &Tracking, lines: &str, past: Past) -> (u64, String) {
+    let lines = Bytes::copy_from_slice(lines.as_bytes());
+    let appended = tracking
+        .append_past("run-1", &ana("research"), "w-old", lines, past)
+        .await
+        .unwrap();
+    (appended.watermark, appended.results.concat())
+}
+
+async fn what_was_recorded_before_the_end_is_taken_and_nothing_after_it(place: Place) {
+    let tracking = place.open().await;
+    let past = Past {
+        until_us: Some(FIRST_US + 3),
+        is_superseded: true,
+    };
+    let tag = |sequence, value| {
+        format!("{{\"s\":{sequence},\"k\":\"tags\",\"tags\":{{\"at\":\"{value}\"}}}}\n")
+    };
+    let before = points_line(1, "loss", 0, 3) + &tag(2, "before");
+    assert_eq!(
+        append_past(&tracking, &before, past).await,
+        (2, String::new())
+    );
+    // Also where something else is wrong with it.
+    let late = points_line(3, "loss", 3, 3).replace("[\"loss\"]", "[\"loss\",\"\"]");
+    let (watermark, results) = append_past(&tracking, &late, past).await;
+    assert!(results.contains("empty name"), "{results}");
+    assert_eq!(watermark, 3, "it is not sent for ever");
+    assert!(results.contains("had lost its node"), "{results}");
+    // Nothing in it says when it was written, but what stands before it was late.
+    let (_, results) = append_past(&tracking, &tag(4, "after"), past).await;
+    assert!(results.contains("had lost its node"), "{results}");
+    assert_eq!(steps(&tracking, "loss").await, [0, 1, 2, 3]);
+    let run = tracking.run("run-1").await.unwrap().unwrap();
+    assert_eq!(run.summary.tags["at"], "before");
+}
+
+async fn an_earlier_attempt_writes_nothing_over_what_the_next_has_said(place: Place) {
+    let tracking = place.open().await;
+    let file = |sequence, path: &str, digit: &str| {
+        let sha256 = digit.repeat(64);
+        format!(
+            "{{\"s\":{sequence},\"k\":\"artifact\",\"path\":\"{path}\",\"sha256\":\"{sha256}\",\"size_bytes\":1}}\n"
+        )
+    };
+    let open = |name| format!("{{\"s\":1,\"k\":\"open\",\"name\":\"{name}\",\"started_us\":5}}\n");
+    let params = |value| format!("{{\"s\":2,\"k\":\"params\",\"params\":{{\"lr\":{value}}}}}\n");
+    let next = open("next") + &params(2) + &file(3, "model.bin", "b");
+    append(&tracking, "w-new", &next).await.unwrap();
+    let earlier = open("earlier")
+        + &params(1)
+        + &file(3, "model.bin", "a")
+        + &file(4, "only-then.txt", "a")
+        + &points_line(5, "loss", 0, 2)
+        + "{\"s\":6,\"k\":\"close\",\"status\":\"failed\",\"error\":\"lost\",\"ended_us\":9}\n";
+    let past = Past {
+        until_us: None,
+        is_superseded: true,
+    };
+    assert_eq!(append_past(&tracking, &earlier, past).await.0, 6);
+    let run = tracking.run("run-1").await.unwrap().unwrap();
+    let summary = &run.summary;
+    assert_eq!(
+        (summary.name.as_str(), summary.status.as_str()),
+        ("next", "running")
+    );
+    assert_eq!(run.params["lr"], 2);
+    let files: Vec<_> = run
+        .artifacts
+        .iter()
+        .map(|file| (file.path.as_str(), &file.sha256[..1]))
+        .collect();
+    assert_eq!(files, [("model.bin", "b"), ("only-then.txt", "a")]);
+    assert_eq!(steps(&tracking, "loss").await, [0, 1]);
+}

@@ -1,0 +1,11 @@
+//! Operating a cluster: replication, failures, system services and upgrades.
+
+mod crash_recovery;
+mod faults;
+mod fencing;
+mod partitions;
+pub(crate) mod replication;
+mod restarts;
+mod services;
+mod stored_files;
+mod upgrade;

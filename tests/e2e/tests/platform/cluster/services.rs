@@ -1,0 +1,352 @@
+//! Processes as services of a machine: what they tell whoever started them, how they take new settings, and what
+//! `platform agent install` and `doctor` do.
+
+use crate::nodes::devices::unusual_machines;
+use fake_nvml::Driver;
+use platform_e2e::platform::{finish, signal};
+use platform_e2e::wait::eventually;
+use platform_e2e::{Options, Platform, binary, preconditions, skip};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// What a service manager hears.
+struct Manager(UnixDatagram);
+
+impl Manager {
+    fn listen(folder: &Path) -> Self {
+        let socket = UnixDatagram::bind(folder.join("notify")).expect("a socket");
+        let patience = Some(Duration::from_secs(60));
+        socket.set_read_timeout(patience).expect("a time-out");
+        Self(socket)
+    }
+
+    #[track_caller]
+    fn hears(&self, expected: &str) {
+        let mut room = [0; 256];
+        loop {
+            let length = self.0.recv(&mut room).expect("it says something in time");
+            if String::from_utf8_lossy(&room[..length]).contains(expected) {
+                return;
+            }
+        }
+    }
+}
+
+struct Started(Child);
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn an_agent_takes_new_settings_in_place_and_its_runs_go_on() {
+    let platform = Platform::start_with(Options {
+        devices: vec!["none".to_owned()],
+        ..Options::default()
+    });
+    let created = platform.cli(&[
+        "tokens", "create", "--user", "rig", "--role", "agent", "--json",
+    ]);
+    let token = created.json()["secret"]
+        .as_str()
+        .expect("a secret")
+        .to_owned();
+    let path = platform.folder().join("agent.toml");
+    let data = platform.folder().join("rig");
+    let settings = |rack: &str| {
+        let text = format!(
+            "url = \"{}\"\ntoken = \"{token}\"\nnode = \"rig\"\ndevices = [\"1xT4\"]\nrack = \"{rack}\"\ndata = \"{}\"\n",
+            platform.url(),
+            data.display()
+        );
+        fs::write(&path, text).expect("written");
+    };
+    settings("one");
+    let manager = Manager::listen(platform.folder());
+    let log = fs::File::create(platform.folder().join("rig.log")).expect("a log");
+    let mut command = platform.command(&["agent", "--config"]);
+    command
+        .arg(&path)
+        .env("NOTIFY_SOCKET", platform.folder().join("notify"));
+    let agent = command
+        .stdin(Stdio::null())
+        .stderr(log)
+        .stdout(Stdio::null())
+        .spawn();
+    let agent = Started(agent.expect("started"));
+    manager.hears("READY=1");
+    manager.hears("WATCHDOG=1");
+    let node = || {
+        let nodes = platform.http().get("/v1/nodes");
+        let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
+        nodes
+            .into_iter()
+            .find(|node| node["name"] == "rig")
+            .unwrap_or_default()
+    };
+    let spec =
+        json!({"name": "stays", "command": ["sleep", "1000"], "gpus": 1, "tags": {"team": "nlp"}});
+    let run = platform.submit("stays", &spec);
+    platform.wait_for(&run, &["running"]);
+    assert_eq!(node()["rack"], "one");
+
+    settings("two");
+    signal(agent.0.id(), Signal::HUP);
+    manager.hears("READY=1");
+    eventually("the node says its new rack", || {
+        (node()["rack"] == "two").then_some(())
+    });
+    // What is not understood changes nothing.
+    fs::write(&path, "pol = 1\n").expect("written");
+    signal(agent.0.id(), Signal::HUP);
+    let said = platform.folder().join("rig.log");
+    eventually("it says what is wrong", || {
+        fs::read_to_string(&said)
+            .ok()?
+            .contains("has no setting `pol`")
+            .then_some(())
+    });
+    manager.hears("WATCHDOG=1");
+    let run = platform.run(&run);
+    assert_eq!(run["state"], "running");
+    assert_eq!(run["attempts"].as_array().map(Vec::len), Some(1), "{run:#}");
+}
+
+fn outcomes(platform: &Platform, root: &Path, more: &[&str]) -> Vec<String> {
+    let mut command = platform.command(&["agent", "install", "--json", "--node", "rig", "--root"]);
+    let done = finish(command.arg(root).args(more)).json();
+    let steps = done["steps"].as_array().cloned().unwrap_or_default();
+    let outcome = |step: &Value| step["outcome"].as_str().unwrap_or_default().to_owned();
+    steps.iter().map(outcome).collect()
+}
+
+#[test]
+fn an_agent_is_installed_once_and_what_a_person_changed_is_kept() {
+    let platform = Platform::prepare(Options::default());
+    let root = platform.folder().join("machine");
+    assert_eq!(outcomes(&platform, &root, &["--dry-run"]), ["written"; 8]);
+    assert!(!root.exists(), "a dry run writes nothing");
+    assert_eq!(outcomes(&platform, &root, &[]), ["written"; 8]);
+    assert_eq!(outcomes(&platform, &root, &[]), ["unchanged"; 8]);
+    // A machine that restarts services after upgrades leaves the one alone in which runs live.
+    let restarts = root.join("etc/needrestart/conf.d");
+    fs::create_dir_all(&restarts).expect("a folder");
+    assert_eq!(
+        outcomes(&platform, &root, &[]).last().map(String::as_str),
+        Some("written")
+    );
+    let exempt = fs::read_to_string(restarts.join("engineersofai-platform.conf")).expect("written");
+    assert!(exempt.contains("platform-watchdog"), "{exempt}");
+    fs::remove_dir_all(&restarts).expect("removed");
+    let settings = root.join("etc/engineersofai-platform/agent.toml");
+    let read = || fs::read_to_string(&settings).expect("settings");
+    assert!(read().contains("\nnode = \"rig\"\n"), "{}", read());
+    let other = ["--pool", "a100"];
+    let with_settings = |outcome: &str| {
+        let mut outcomes = vec!["unchanged".to_owned(); 8];
+        outcomes[5] = outcome.to_owned();
+        outcomes
+    };
+    assert_eq!(outcomes(&platform, &root, &other), with_settings("kept"));
+    assert!(!read().contains("\npool = "), "{}", read());
+    assert_eq!(
+        outcomes(&platform, &root, &[&other[..], &["--replace"]].concat()),
+        with_settings("written")
+    );
+    assert!(read().contains("pool = \"a100\""));
+    let said = |more: &[&str]| {
+        let mut command = platform.command(&["agent", "install", "--root"]);
+        let done = finish(command.arg(&root).args(more));
+        done.expect(0).to_owned()
+    };
+    let open = "runs without an image are processes of root here";
+    assert!(said(&[]).contains(open));
+    assert!(!said(&["--containers-only", "--replace"]).contains(open));
+    assert!(read().contains("\ncontainers_only = true\n"));
+    assert!(!said(&[]).contains(open), "what is kept counts");
+    let another = said(&["--rack", "r0", "--replace"]);
+    assert!(!another.contains(open), "what stays counts, too");
+    let one_more = ["--rack", "r1", "--replace"];
+    assert_eq!(
+        outcomes(&platform, &root, &one_more),
+        with_settings("written")
+    );
+    assert!(
+        read().contains("pool = \"a100\"") && read().contains("rack = \"r1\""),
+        "{}",
+        read()
+    );
+    // Of a coordinator's or a gateway's unit it says that it is another, and leaves it.
+    let unit = root.join("etc/systemd/system/platform-gateway.service");
+    fs::write(&unit, "# ours").expect("written");
+    let kept = said(&["--replace"]);
+    assert!(kept.contains("gateway.service is not as this"), "{kept}");
+    assert_eq!(fs::read(&unit).expect("a unit"), b"# ours");
+    // With settings that the newer program does not understand, the older one runs on.
+    let program = root.join("usr/local/bin/platform");
+    fs::write(&program, "an older one").expect("written");
+    fs::write(&settings, "pol = \"a100\"").expect("written");
+    let mut command = platform.command(&["agent", "install", "--root"]);
+    let refused = finish(command.arg(&root));
+    refused.expect(2);
+    assert!(refused.stderr.contains("`pol`"), "{refused:?}");
+    let left = fs::read(&program).expect("a program");
+    assert_eq!(left, b"an older one");
+}
+
+/// The most that `systemd-analyze security` may say of each service, in tenths; docs/install.md has the figures.
+const EXPOSURE: [(&str, u32); 4] = [
+    ("platform-agent", 44),
+    ("platform-coordinator", 16),
+    ("platform-gateway", 16),
+    ("platform-watchdog", 66),
+];
+
+#[test]
+fn the_units_are_what_systemd_takes_and_as_closed_as_is_said() {
+    let analyze = |arguments: &[&str], unit: &Path| {
+        let mut command = Command::new("systemd-analyze");
+        command.args(arguments).arg(unit).output()
+    };
+    if !preconditions::has_program("systemd-analyze") {
+        return skip("no systemd-analyze");
+    }
+    let folder = tempfile::tempdir().expect("a folder");
+    let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/systemd");
+    for (name, most) in EXPOSURE {
+        let text = fs::read_to_string(units.join(format!("{name}.service"))).expect("a unit");
+        let unit = folder.path().join(format!("{name}.service"));
+        let here = text.replace("/usr/local/bin/platform", &binary().display().to_string());
+        fs::write(&unit, here).expect("written");
+        let verified = analyze(&["verify"], &unit).expect("verified");
+        let said = String::from_utf8_lossy(&verified.stderr).into_owned();
+        let about = said.lines().filter(|line| line.contains(name));
+        assert_eq!(about.collect::<Vec<_>>(), [] as [&str; 0]);
+        let judged = analyze(&["security", "--offline=true"], &unit).expect("judged");
+        let said = String::from_utf8_lossy(&judged.stdout).into_owned();
+        let level = said.lines().last().and_then(|line| line.split_once(": "));
+        let level = level.and_then(|(_, rest)| rest.split(' ').next()?.parse::<f64>().ok());
+        let level = level.unwrap_or_else(|| panic!("no level in {said}"));
+        assert!(level * 10.0 <= f64::from(most) + 0.01, "{name}: {level}");
+    }
+}
+
+#[test]
+fn a_doctor_sees_the_driver_and_says_what_to_fix() {
+    let boards = [1, 2].map(
+        |number| json!({"uuid": format!("GPU-{number}"), "name": "Tesla T4", "memory_mib": 15_360}),
+    );
+    let driver = Driver::new(&json!({ "devices": boards })).expect("the library was built");
+    let platform = Platform::prepare(Options::default());
+    let mut command =
+        platform.command(&["agent", "doctor", "--json", "--url", "https://127.0.0.1:1"]);
+    let ended = finish(command.env("LD_LIBRARY_PATH", driver.folder()));
+    let findings: Value = serde_json::from_str(ended.expect(1)).expect("JSON");
+    let found = |what: &str| {
+        let findings = findings["findings"].as_array().expect("findings");
+        findings
+            .iter()
+            .find(|finding| finding["what"] == what)
+            .cloned()
+            .unwrap_or_default()
+    };
+    assert_eq!(
+        found("driver")["found"],
+        "580.95.05, CUDA 13.0, 2 devices",
+        "{findings:#}"
+    );
+    assert_eq!(found("coordinator")["health"], "bad", "{findings:#}");
+    assert!(
+        found("coordinator")["fix"]
+            .as_str()
+            .is_some_and(|fix| fix.contains("firewall"))
+    );
+}
+
+#[test]
+fn a_doctor_says_what_is_missing_of_unusual_gpus_and_what_to_do() {
+    let platform = Platform::prepare(Options::default());
+    for (name, driver, devices, what, remedy) in unusual_machines() {
+        let mut command = platform.command(&["agent", "doctor", "--json"]);
+        let ended = finish(command.env("LD_LIBRARY_PATH", driver.folder()));
+        let told: Value = serde_json::from_str(&ended.stdout).expect("JSON");
+        let findings = told["findings"].as_array().into_iter().flatten();
+        let gpus: Vec<&Value> = findings.filter(|one| one["what"] == "GPUs").collect();
+        if what.is_empty() {
+            assert_eq!(gpus, [&Value::Null; 0], "{name}");
+            continue;
+        }
+        let [finding] = gpus[..] else {
+            panic!("{name}: not one finding: {told:#}");
+        };
+        let says = |field: &str, words: &str| {
+            let text = finding[field].as_str().unwrap_or_default();
+            assert!(text.contains(words), "{name}: {finding:#}");
+        };
+        says("found", what);
+        says("fix", remedy);
+        let health = if devices == 0 { "bad" } else { "lacking" };
+        assert_eq!(finding["health"], health, "{name}");
+    }
+}
+
+/// A process in a tree of control groups of version 2, whatever the machine has, and there in a group that is left to it
+/// as systemd marks that.
+const LEFT_A_GROUP: &str = r#"
+umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup || exit 77
+group=/sys/fs/cgroup/$0
+mkdir "$group" && python3 -c 'import os, sys; os.setxattr(sys.argv[1], "user.delegate", b"1")' "$group" || exit 77
+echo $$ >"$group/cgroup.procs" && exec "$@"
+"#;
+const REMOVE_GROUP: &str = r#"
+umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup
+rmdir "/sys/fs/cgroup/$0/launcher" "/sys/fs/cgroup/$0"
+"#;
+
+#[test]
+fn a_launcher_makes_room_for_the_groups_of_runs_in_the_one_that_its_service_manager_left_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let group = format!("platform-test-{}", std::process::id());
+    let apart = |script: &str| {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script, &group]);
+        command
+    };
+    if !preconditions::is_root() {
+        return skip("needs root");
+    }
+    let probed = finish(apart(LEFT_A_GROUP).arg("true"));
+    finish(&mut apart(REMOVE_GROUP));
+    if probed.code != 0 {
+        return skip("no cgroup v2");
+    }
+    let mut launcher = apart(LEFT_A_GROUP)
+        .arg(binary())
+        .args(["launcher", "--service", "--socket"])
+        .arg(folder.path().join("launcher.sock"))
+        .spawn()
+        .expect("a process");
+    let taken = eventually("it says where runs have their groups", || {
+        let told = fs::read_to_string(folder.path().join("launcher.group")).ok();
+        match told {
+            Some(told) => Some(Ok(told)),
+            None => launcher.try_wait().ok().flatten().map(Err),
+        }
+    });
+    let own = fs::read_to_string(format!("/proc/{}/cgroup", launcher.id()));
+    let _ = launcher.kill();
+    let ended = launcher.wait().expect("it ends");
+    let removed = finish(&mut apart(REMOVE_GROUP));
+    assert_eq!(taken, Ok(format!("/sys/fs/cgroup/{group}")), "{ended}");
+    let own = own.expect("it lived");
+    assert!(own.contains(&format!("0::/{group}/launcher\n")), "{own}");
+    removed.expect(0);
+}

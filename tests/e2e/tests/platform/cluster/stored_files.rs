@@ -1,0 +1,115 @@
+//! Stored files survive damaged copies, replaced coordinators, and a restore from a backup.
+
+use super::replication::{state, submit};
+use platform_e2e::{Cluster, eventually};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The path of some stored file, relative to a data folder or a backup.
+fn any_file(folder: &Path) -> PathBuf {
+    let shards = fs::read_dir(folder.join("blobs")).unwrap().flatten();
+    let mut files = shards
+        .filter(|shard| shard.file_name().len() == 2)
+        .flat_map(|shard| fs::read_dir(shard.path()).unwrap());
+    let file = files.next().unwrap().unwrap().path();
+    file.strip_prefix(folder).unwrap().to_owned()
+}
+
+/// One coordinator and a finished run that wrote `result.txt`.
+fn cluster_with_a_run() -> (Cluster, String) {
+    let mut cluster = Cluster::start(1);
+    cluster.join_node("node-7", "1xT4");
+    let run = submit(&cluster, "writer", "echo weights > result.txt");
+    eventually("the run's output is stored", || {
+        let is_stored = cluster
+            .cli(&["artifacts", "list", &run])
+            .stdout
+            .contains("result.txt");
+        (is_stored && state(&cluster, &run)? == "succeeded").then_some(())
+    });
+    (cluster, run)
+}
+
+fn wait_for_full_replication(cluster: &Cluster) {
+    eventually("every coordinator has every file", || {
+        let storage = &cluster.status()?["storage"];
+        (storage["under_replicated"] == 0
+            && storage["unavailable"] == 0
+            && storage["may_fail"] == 1)
+            .then_some(())
+    });
+}
+
+#[test]
+fn copies_are_repaired_and_the_last_one_is_not_removed() {
+    let (mut cluster, _) = cluster_with_a_run();
+    let file = any_file(&cluster.data(1));
+    let copies = [1, 2, 3].map(|id| cluster.data(id).join(&file));
+    let content = fs::read(&copies[0]).unwrap();
+    cluster.join();
+    cluster.join();
+    wait_for_full_replication(&cluster);
+
+    cluster.kill(3);
+    eventually("only coordinator 3 has the file", || {
+        // Repair may restore one copy between the two deletions.
+        let deleted = copies[..2]
+            .iter()
+            .filter(|copy| fs::remove_file(copy).is_ok())
+            .count();
+        (cluster.status()?["storage"]["unavailable"] == 1 && deleted == 0).then_some(())
+    });
+    let refused = cluster.cli(&["cluster", "remove", "3", "--yes"]);
+    assert!(
+        refused.code != 0 && refused.stderr.contains("last copy of 1 "),
+        "{refused:?}"
+    );
+    cluster
+        .cli(&["cluster", "remove", "3", "--force", "--dry-run"])
+        .expect(0);
+    cluster.restart(3);
+    wait_for_full_replication(&cluster);
+
+    fs::write(&copies[1], "bit rot").unwrap();
+    eventually("scrubbing has replaced the damaged copy", || {
+        (fs::read(&copies[1]).ok()? == content).then_some(())
+    });
+    cluster.cli(&["cluster", "remove", "3", "--yes"]).expect(0);
+}
+
+#[test]
+fn a_backup_is_verified_repaired_and_restored() {
+    let (mut cluster, run) = cluster_with_a_run();
+    let folder = cluster.folder().join("backup");
+    let path = folder.to_str().unwrap();
+    let backup = |verb| cluster.cli(&["cluster", "backup", verb, path, "--json"]);
+    assert_eq!(backup("create").expect(0), backup("verify").expect(0));
+
+    let file = any_file(&folder);
+    fs::write(folder.join(&file), "bit rot").unwrap();
+    backup("verify").expect(1);
+    // Without the cluster's copy the backup cannot be completed, and says so.
+    let (stored, hidden) = (cluster.data(1).join(&file), cluster.folder().join("hidden"));
+    fs::rename(&stored, &hidden).unwrap();
+    backup("create").expect(1);
+    backup("verify").expect(1);
+    fs::rename(&hidden, &stored).unwrap();
+    let saved = backup("create").json();
+
+    cluster.replace_first_by(path);
+    assert!(
+        cluster
+            .cli(&["artifacts", "list", &run])
+            .expect(0)
+            .contains("result.txt")
+    );
+    // A backup into a new folder reads every file from the restored cluster.
+    let restored = cluster
+        .cli(&["cluster", "backup", "create", "second", "--json"])
+        .json();
+    assert_eq!(
+        (&restored["files"], &restored["file_bytes"]),
+        (&saved["files"], &saved["file_bytes"])
+    );
+    cluster.cli(&["audit", "verify"]).expect(0);
+}

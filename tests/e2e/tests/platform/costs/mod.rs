@@ -1,0 +1,6 @@
+//! Prices, budgets, cost reports and idle GPUs.
+
+mod budgets;
+mod finance;
+mod idle;
+mod reports;

@@ -1,0 +1,196 @@
+//! The blocks of a page, and what the fence of each asks for.
+
+use platform_e2e::binary;
+use platform_e2e::platform::finish;
+use std::process::Command;
+
+/// A block of a page.
+#[derive(Debug, PartialEq)]
+pub struct Block {
+    /// The line of its fence.
+    pub line: usize,
+    pub action: Action,
+}
+
+/// What is done with a block.
+#[derive(Debug, PartialEq)]
+pub enum Action {
+    /// Commands that must all succeed.
+    Run(String),
+    /// Commands, each with the lines that it prints.
+    Talk(Vec<Exchange>),
+    /// Commands that go on until the page ends.
+    Background(String),
+    /// A file, by its name.
+    File(String, String),
+    /// Commands that this machine cannot run.
+    Check(String),
+    Nothing,
+}
+
+/// A command, and what the page shows of its output.
+#[derive(Debug, PartialEq)]
+pub struct Exchange {
+    pub command: String,
+    pub shown: Vec<String>,
+}
+
+impl Block {
+    /// What a page gets that starts no platform of its own.
+    pub fn platform() -> Block {
+        let up = "platform up --devices 8xA100-80G".to_owned();
+        Block {
+            line: 0,
+            action: Action::Background(up),
+        }
+    }
+
+    /// The commands that run, if any.
+    pub fn text(&self) -> Option<&str> {
+        match &self.action {
+            Action::Run(text) | Action::Background(text) => Some(text),
+            Action::Talk(exchanges) => exchanges.first().map(|first| first.command.as_str()),
+            Action::File(..) | Action::Check(_) | Action::Nothing => None,
+        }
+    }
+}
+
+/// The blocks of a page, with the reasons that a fence may give for not running.
+pub fn blocks(page: &str, reasons: &[&str]) -> Result<Vec<Block>, String> {
+    let mut blocks = Vec::new();
+    let mut lines = (1..).zip(page.lines());
+    while let Some((line, fence)) = lines.next() {
+        let Some(marks) = fence.trim_start().strip_prefix("```") else {
+            continue;
+        };
+        // A block in a list is indented with it.
+        let indent = fence.len() - fence.trim_start().len();
+        let inside = lines.by_ref().take_while(|(_, text)| text.trim() != "```");
+        let inside = inside.map(|(_, text)| text.get(indent..).unwrap_or_default());
+        let text: String = inside.flat_map(|text| [text, "\n"]).collect();
+        let action = action(marks, text, reasons).map_err(|why| format!("line {line}: {why}"))?;
+        blocks.push(Block { line, action });
+    }
+    Ok(blocks)
+}
+
+fn action(marks: &str, text: String, reasons: &[&str]) -> Result<Action, String> {
+    let (language, mark) = marks.trim().split_once(' ').unwrap_or((marks.trim(), ""));
+    let is_shell = ["bash", "sh", "console"].contains(&language);
+    if let Some(file) = mark.strip_prefix("file=") {
+        return Ok(Action::File(file.to_owned(), text));
+    }
+    match (language, mark) {
+        ("", _) => Err(
+            "a fence without a language: see the top of tests/e2e/tests/platform/docs/mod.rs"
+                .to_owned(),
+        ),
+        ("bash" | "sh", "") => Ok(Action::Run(text)),
+        ("bash" | "sh", "administrator") => {
+            Ok(Action::Run(format!("(\nunset PLATFORM_TOKEN\n{text})\n")))
+        }
+        ("bash" | "sh", "background") => Ok(Action::Background(text)),
+        ("console", "") => exchanges(&text).map(Action::Talk),
+        _ if is_shell => {
+            let reason = mark.strip_prefix("needs=").unwrap_or_default();
+            reasons
+                .contains(&reason)
+                .then_some(Action::Check(text))
+                .ok_or_else(|| {
+                    format!("the fence says {mark:?}; a block may need one of {reasons:?}")
+                })
+        }
+        ("text", _)
+            if text
+                .lines()
+                .any(|line| line.starts_with("$ ") || line.starts_with("platform ")) =>
+        {
+            Err("a text block shows a command: make it console or bash".to_owned())
+        }
+        _ => Ok(Action::Nothing),
+    }
+}
+
+/// A command goes on in the next line after a backslash.
+fn exchanges(text: &str) -> Result<Vec<Exchange>, String> {
+    let mut exchanges: Vec<Exchange> = Vec::new();
+    for line in text.lines() {
+        if let Some(command) = line.strip_prefix("$ ") {
+            exchanges.push(Exchange {
+                command: command.to_owned(),
+                shown: Vec::new(),
+            });
+            continue;
+        }
+        let last = exchanges
+            .last_mut()
+            .ok_or("a console block begins with `$ `")?;
+        if last.command.ends_with('\\') {
+            last.command = format!("{}\n{line}", last.command);
+        } else if !line.is_empty() {
+            last.shown.push(line.to_owned());
+        }
+    }
+    Ok(exchanges)
+}
+
+/// Checks that `platform` has the commands and flags of a block that cannot run.
+pub fn check(text: &str) -> Result<(), String> {
+    let text = text.replace("\\\n", " ");
+    for line in text.lines() {
+        let words = shlex::split(line).ok_or_else(|| format!("no shell reads this: {line}"))?;
+        let Some(at) = words.iter().position(|word| word == "platform") else {
+            continue;
+        };
+        let ends = |word: &&String| !["--", "|", "&&", "&", ">", ";"].contains(&word.as_str());
+        let arguments = words[at + 1..].iter().take_while(ends);
+        // With --help nothing is done, and yet every flag before it must be known.
+        let mut command = Command::new(binary());
+        let helped = finish(command.args(arguments).arg("--help"));
+        let is_unknown = |what: &&str| helped.stderr.contains(*what);
+        if ["unexpected argument", "unrecognized subcommand"]
+            .iter()
+            .any(is_unknown)
+        {
+            return Err(format!("{line}\n{}", helped.stderr));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_fence_says_what_is_done_with_its_block() {
+    let page = "```bash\na\n```\n1. x\n   ```console\n   $ b \\\n     c\n   d\n   ```\n```bash needs=gpu\ne\n```\n```python file=t.py\nf\n```\n";
+    let actions: Vec<Action> = blocks(page, &["gpu"])
+        .unwrap()
+        .into_iter()
+        .map(|block| block.action)
+        .collect();
+    let exchange = Exchange {
+        command: "b \\\n  c".to_owned(),
+        shown: vec!["d".to_owned()],
+    };
+    assert_eq!(
+        actions,
+        [
+            Action::Run("a\n".to_owned()),
+            Action::Talk(vec![exchange]),
+            Action::Check("e\n".to_owned()),
+            Action::File("t.py".to_owned(), "f\n".to_owned()),
+        ]
+    );
+    for refused in [
+        "```\na\n```",
+        "```bash needs=luck\na\n```",
+        "```text\n$ a\n```",
+        "```console\na\n```",
+    ] {
+        assert!(blocks(refused, &["gpu"]).is_err(), "{refused}");
+    }
+    assert_eq!(
+        check("sudo platform nodes drain node-7 --deadline 30m\n"),
+        Ok(())
+    );
+    assert!(check("platform nodes drain node-7 --no-such-flag\n").is_err());
+    assert!(check("platform no-such-command\n").is_err());
+}

@@ -1,0 +1,113 @@
+//! Every command block of README.md and of the pages under docs/ runs as it is printed.
+//!
+//! The blocks of a page run in their order in one shell, with `platform` on its path and a `PLATFORM_HOME` of the
+//! page's own. README.md starts in a copy of the checkout, each other page in an empty folder. Addresses as
+//! `127.0.0.1:7477` get free ports. The language of a fence says what happens with its block:
+//!
+//! | fence | the test |
+//! |---|---|
+//! | `bash` or `sh` | runs it; every command must succeed |
+//! | `console` | runs the lines that begin with `$ `; a command must fail exactly where the page shows an `error:`. The other lines must be printed in this order. Numbers and times may differ, and `...` stands for lines left out. A command that only reads (`platform ps`, `... show`) is repeated until it prints them |
+//! | `bash background` | runs it to the end of the page, as in a terminal of its own. Waits until a platform or coordinator started by it answers |
+//! | `bash administrator` | runs it as the platform's administrator, on one of the [`MEMBER_PAGES`] |
+//! | `bash needs=REASON` | does not run it ([`NEEDS`] has the reasons), and checks that `platform` has its commands and flags |
+//! | `python file=train.py`, `toml file=...` | writes the block to that file in the shell's folder |
+//! | `text`, `toml`, `python`, ... | does nothing; `text` may not show commands |
+//!
+//! A page without `platform up` or `platform coordinator` gets a platform with 8 simulated A100. To run some pages only:
+//! `PAGES=docs/nodes.md,README.md scripts/test e2e pages::`
+
+mod block;
+mod output;
+mod shell;
+
+use block::{Action, Block, blocks};
+use shell::Shell;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Why a block cannot run here.
+const NEEDS: &[&str] = &[
+    "compiler",
+    "containers",
+    "gpu",
+    "package",
+    "packages",
+    "postgresql",
+    "provider",
+    "systemd",
+    "templates",
+    "three-machines",
+];
+
+/// Pages for users. Their blocks run with a member's token, those of other pages with the administrator's.
+const MEMBER_PAGES: &[&str] = &[
+    "README.md",
+    "docs/checkpoints.md",
+    "docs/distributed.md",
+    "docs/getting-started.md",
+    "docs/pipelines.md",
+    "docs/run.md",
+    "docs/serve.md",
+];
+
+/// The root of the repository.
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// README.md and the pages under docs/, by their path from the root.
+fn pages() -> Vec<String> {
+    if let Ok(chosen) = std::env::var("PAGES") {
+        return chosen.split(',').map(str::to_owned).collect();
+    }
+    let entries = fs::read_dir(root().join("docs")).expect("docs/ is a folder");
+    let names = entries.map(|entry| entry.expect("docs/ is read").file_name());
+    let pages = names.map(|name| format!("docs/{}", name.to_string_lossy()));
+    let mut pages: Vec<String> = pages.filter(|page| page.ends_with(".md")).collect();
+    pages.push("README.md".to_owned());
+    pages.sort();
+    pages
+}
+
+/// Runs the blocks of one page, up to the first that does not do what the page says.
+fn run(page: &str) -> Result<(), String> {
+    let content = fs::read_to_string(root().join(page)).map_err(|error| error.to_string())?;
+    let blocks = blocks(&content, NEEDS)?;
+    if blocks.iter().all(|block| block.action == Action::Nothing) {
+        return Ok(());
+    }
+    let mut shell = Shell::start(
+        (page == "README.md").then(root),
+        MEMBER_PAGES.contains(&page),
+    );
+    let starts_one =
+        |text: &str| text.contains("platform up") || text.contains("platform coordinator");
+    if !blocks.iter().filter_map(Block::text).any(starts_one) {
+        shell.run(&Block::platform())?;
+    }
+    for block in &blocks {
+        shell
+            .run(block)
+            .map_err(|why| format!("line {}: {why}", block.line))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn every_command_block_of_the_pages_runs_as_printed() {
+    let findings: Vec<String> = std::thread::scope(|scope| {
+        let runs: Vec<_> = pages()
+            .into_iter()
+            .map(|page| (page.clone(), scope.spawn(move || run(&page))))
+            .collect();
+        let ended = runs.into_iter().map(|(page, run)| (page, run.join()));
+        let failed = ended.filter_map(|(page, ended)| match ended {
+            Ok(Ok(())) => None,
+            Ok(Err(why)) => Some(format!("{page}, {why}")),
+            Err(_) => Some(format!("{page}: see the panic above")),
+        });
+        failed.collect()
+    });
+    assert!(findings.is_empty(), "{}", findings.join("\n\n"));
+}

@@ -1,0 +1,263 @@
+//! The shell of a page: one bash that runs its blocks in their order.
+
+use super::block::{Action, Block, Exchange, check};
+use super::output::missing;
+use platform_e2e::binary;
+use platform_e2e::platform::kill_all_of;
+use platform_e2e::ports::free_address;
+use platform_e2e::wait::PATIENCE;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+/// Where `platform up` answers and serves models by itself.
+const DEFAULT_PORTS: [u16; 2] = [7477, 7480];
+/// Commands of `platform` that only read: they may be repeated.
+const READS: &[&str] = &[
+    "adoption",
+    "audit",
+    "cost",
+    "decisions",
+    "explain",
+    "list",
+    "ps",
+    "show",
+    "status",
+    "whoami",
+];
+/// How long to wait before a command that only reads is repeated.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Dropping it ends all that the page has started.
+pub struct Shell {
+    folder: TempDir,
+    process: Child,
+    /// The exit code of each step.
+    codes: Receiver<i32>,
+    /// The free port that stands for a port of the page.
+    ports: BTreeMap<u16, u16>,
+    steps: usize,
+    /// Whether to switch to a member's token once the platform is up.
+    as_member: bool,
+}
+
+impl Shell {
+    /// In an empty folder, or in a copy of this checkout.
+    pub fn start(checkout: Option<PathBuf>, as_member: bool) -> Shell {
+        let folder = tempfile::Builder::new().prefix("platform-pages-").tempdir();
+        let folder = folder.unwrap_or_else(|error| panic!("no temporary folder: {error}"));
+        let at = |name: &str| folder.path().join(name);
+        for name in ["bin", "home", "steps", "work"] {
+            fs::create_dir(at(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+        }
+        if let Some(checkout) = checkout {
+            copy_tracked(&checkout, &at("work"));
+        }
+        let ports: BTreeMap<u16, u16> = DEFAULT_PORTS
+            .map(|port| (port, free_address().port()))
+            .into();
+        write_program(&at("bin/platform"), &ports);
+        let path = std::env::var("PATH").unwrap_or_default();
+        let mut process = Command::new("bash")
+            .current_dir(at("work"))
+            .env("PATH", format!("{}:{path}", at("bin").display()))
+            .env("HOME", at("home"))
+            .env("PLATFORM_HOME", at("home/.engineersofai-platform"))
+            // As after `pip install ./sdk/python`.
+            .env("PYTHONPATH", super::root().join("sdk/python"))
+            // "No" to this option of pip means: do not compile. Most of what pages install is never imported.
+            .env("PIP_NO_COMPILE", "no")
+            .env("NO_COLOR", "1")
+            .env_remove("PLATFORM_URL")
+            .env_remove("PLATFORM_TOKEN")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap_or_else(|error| panic!("no bash: {error}"));
+        let (sender, codes) = channel();
+        let output = process.stdout.take().expect("it is piped");
+        std::thread::spawn(move || {
+            let lines = BufReader::new(output).lines().map_while(Result::ok);
+            let codes = lines.filter_map(|line| line.parse().ok());
+            for code in codes {
+                let _ = sender.send(code);
+            }
+        });
+        Shell {
+            folder,
+            process,
+            codes,
+            ports,
+            steps: 0,
+            as_member,
+        }
+    }
+
+    /// Does what a block asks for, or says how it differs from the page.
+    pub fn run(&mut self, block: &Block) -> Result<(), String> {
+        match &block.action {
+            Action::Run(text) => {
+                let (code, printed) = self.step(&format!("set -e\n{text}"), "");
+                (code == 0)
+                    .then_some(())
+                    .ok_or(format!("{text}\nended with {code}:\n{printed}"))
+            }
+            Action::Background(text) => {
+                self.step(text, "&");
+                let starts = |process: &str| text.contains(&format!("platform {process}"));
+                match (starts("up"), starts("coordinator")) {
+                    (true, _) if self.as_member => self
+                        .talk(&has_node())
+                        .and_then(|()| self.talk(&become_member())),
+                    (true, _) => self.talk(&has_node()),
+                    (_, true) => self.talk(&answers()),
+                    _ => Ok(()),
+                }
+            }
+            Action::Talk(exchanges) => exchanges.iter().try_for_each(|one| self.talk(one)),
+            Action::File(name, text) => {
+                let (code, printed) = self.step(
+                    &format!("cat >'{name}' <<'END OF FILE'\n{text}END OF FILE\n"),
+                    "",
+                );
+                (code == 0).then_some(()).ok_or(printed)
+            }
+            Action::Check(text) => check(text),
+            Action::Nothing => Ok(()),
+        }
+    }
+
+    /// One command, until it has printed what the page shows; again only where it changes nothing.
+    fn talk(&mut self, exchange: &Exchange) -> Result<(), String> {
+        let command = &exchange.command;
+        let must_fail = exchange.shown.iter().any(|line| line.starts_with("error:"));
+        let mut words = command.split_whitespace();
+        let is_read =
+            words.next() == Some("platform") && words.take(3).any(|word| READS.contains(&word));
+        let started = Instant::now();
+        loop {
+            let (code, printed) = self.step(command, "");
+            let why = match missing(&exchange.shown, &printed) {
+                Some(line) => format!("did not print\n{line}"),
+                None if (code != 0) != must_fail => format!("ended with {code}"),
+                None => return Ok(()),
+            };
+            if !is_read || started.elapsed() > PATIENCE / 5 {
+                return Err(format!("$ {command}\n{why}\nbut:\n{printed}"));
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Runs commands in the shell, and answers their exit code and all that they printed.
+    fn step(&mut self, commands: &str, background: &str) -> (i32, String) {
+        self.steps += 1;
+        let script = self.folder.path().join(format!("steps/{}.sh", self.steps));
+        let log = script.with_extension("log");
+        let commands = self.with_free_ports(commands);
+        fs::write(&script, commands)
+            .unwrap_or_else(|error| panic!("{}: {error}", script.display()));
+        let line = format!(
+            ". {} >{} 2>&1 </dev/null {background}\necho $?; set +e\n",
+            script.display(),
+            log.display()
+        );
+        let shell = self.process.stdin.as_mut().expect("it is piped");
+        // A shell that has ended is noticed by its missing answer.
+        let _ = shell.write_all(line.as_bytes());
+        let code = self.codes.recv_timeout(PATIENCE).unwrap_or(-1);
+        (code, fs::read_to_string(&log).unwrap_or_default())
+    }
+
+    /// Each address of this machine with a port that is free now, the same on the whole page.
+    fn with_free_ports(&mut self, text: &str) -> String {
+        let mut parts = text.split("127.0.0.1:");
+        let mut result = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let end = part
+                .find(|letter: char| !letter.is_ascii_digit())
+                .unwrap_or(part.len());
+            let port = part[..end].parse().unwrap_or(0);
+            let port = match port {
+                0 => 0,
+                port => *self
+                    .ports
+                    .entry(port)
+                    .or_insert_with(|| free_address().port()),
+            };
+            result.push_str(&format!("127.0.0.1:{port}{}", &part[end..]));
+        }
+        result
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        kill_all_of(self.folder.path());
+    }
+}
+
+/// What tells that a platform has its node.
+fn has_node() -> Exchange {
+    Exchange {
+        command: "platform nodes list | grep --only-matching ' ready '".to_owned(),
+        shown: vec!["ready".to_owned()],
+    }
+}
+
+/// Gives the shell a member's token, and checks that commands use it.
+fn become_member() -> Exchange {
+    let create = "platform tokens create --user ada --role member --quiet";
+    Exchange {
+        command: format!(
+            "export PLATFORM_TOKEN=$({create}); platform whoami | grep --only-matching member"
+        ),
+        shown: vec!["member".to_owned()],
+    }
+}
+
+/// What tells that a coordinator answers.
+fn answers() -> Exchange {
+    Exchange {
+        command: "platform whoami".to_owned(),
+        shown: Vec::new(),
+    }
+}
+
+/// The binary, which starts on free ports where the page names none.
+fn write_program(path: &Path, ports: &BTreeMap<u16, u16>) {
+    let [listen, serve] = DEFAULT_PORTS.map(|port| ports[&port]);
+    let text = format!(
+        "#!/bin/sh\ncase \" $* \" in\n\
+         *' --listen '* | *' --help '*) ;;\n\
+         ' up '*) shift; set -- up --listen 127.0.0.1:{listen} --serve 127.0.0.1:{serve} \"$@\" ;;\n\
+         esac\nexec '{}' \"$@\"\n",
+        binary().display()
+    );
+    let written = fs::write(path, text)
+        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)));
+    written.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+}
+
+/// Copies what git knows of a checkout, and nothing that was built in it.
+fn copy_tracked(from: &Path, to: &Path) {
+    let script = "git ls-files -z --cached --others --exclude-standard | tar --create --null --files-from - --ignore-failed-read | tar --extract --directory \"$1\"";
+    let mut copy = Command::new("bash");
+    let copied = copy
+        .args(["-c", script, "copy"])
+        .arg(to)
+        .current_dir(from)
+        .status();
+    assert!(
+        copied.is_ok_and(|status| status.success()),
+        "no copy of the checkout"
+    );
+}

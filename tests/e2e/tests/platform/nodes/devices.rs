@@ -1,0 +1,816 @@
+//! A node with NVIDIA devices, as far as its agent can tell: a library in place of the driver's says what the test
+//! wants, and everything else is real.
+
+use fake_nvml::Driver;
+use platform_e2e::docker_daemon::path_with;
+use platform_e2e::http::Http;
+use platform_e2e::ports::free_address;
+use platform_e2e::wait::eventually;
+use platform_e2e::{Options, Platform, SecondNode, preconditions, skip};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+/// User `nobody`, on Debian as elsewhere.
+const NOBODY: u32 = 65_534;
+
+pub struct Rig {
+    pub platform: Platform,
+    driver: Driver,
+    metrics: SocketAddr,
+}
+
+/// Puts a program into a folder.
+pub fn make_program(folder: &Path, name: &str, script: &str) {
+    let program = folder.join(name);
+    std::fs::write(&program, script).expect("written");
+    let executable = std::fs::Permissions::from_mode(0o755);
+    std::fs::set_permissions(&program, executable).expect("executable");
+}
+
+impl Rig {
+    fn with(boards: &[Value]) -> Self {
+        Self::start(driver(&[], boards), None, &[], &[])
+    }
+
+    /// With a program of the node's own, and with these flags.
+    fn with_program(driver: Driver, name: &str, script: &str, flags: &[&str]) -> (Self, TempDir) {
+        let programs = tempfile::tempdir().expect("a folder");
+        make_program(programs.path(), name, script);
+        let rig = Self::start(driver, Some(programs.path()), flags, &[]);
+        (rig, programs)
+    }
+
+    /// With programs in a folder that are found before the machine's own, these flags and this environment.
+    pub fn start(
+        driver: Driver,
+        programs: Option<&Path>,
+        flags: &[&str],
+        environment: &[(&str, String)],
+    ) -> Self {
+        let library = driver.folder().display().to_string();
+        let library = ("LD_LIBRARY_PATH", library);
+        let path = programs.map(|programs| ("PATH", path_with(programs)));
+        let environment = environment.iter().cloned();
+        let environment = environment.chain([library]).chain(path);
+        let metrics = free_address();
+        let platform = Platform::start_with(Options {
+            devices: Vec::new(),
+            arguments: ["--metrics", &metrics.to_string()]
+                .iter()
+                .chain(flags)
+                .map(|flag| (*flag).to_owned())
+                .collect(),
+            environment: environment
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+            ..Options::default()
+        });
+        Self {
+            platform,
+            driver,
+            metrics,
+        }
+    }
+
+    pub fn say(&self, boards: &[Value]) {
+        self.driver
+            .say(&json!({ "devices": boards }))
+            .expect("written");
+    }
+
+    /// What the driver was asked to hold control groups to.
+    pub fn limits(&self) -> Vec<Value> {
+        self.driver.limits()
+    }
+
+    /// Starts a run that stays; answers its id and its process.
+    fn run(&self, name: &str, part: Value) -> (String, u32) {
+        let file = self.platform.folder().join(format!("{name}.process"));
+        let script = format!(
+            "echo $$ > {0}.new; mv {0}.new {0}; exec sleep 1000",
+            file.display()
+        );
+        let mut spec = json!({
+            "name": name, "command": ["sh", "-c", script], "tags": {"team": "nlp"},
+        });
+        if let (Some(spec), Some(part)) = (spec.as_object_mut(), part.as_object()) {
+            spec.extend(part.clone());
+        }
+        let run = self.platform.submit(name, &spec);
+        let process = eventually("the run says which process it is", || {
+            std::fs::read_to_string(&file).ok()?.trim().parse().ok()
+        });
+        self.platform.wait_for(&run, &["running"]);
+        (run, process)
+    }
+
+    /// The name of its node, and the devices there.
+    fn devices(&self) -> (String, Vec<Value>) {
+        let nodes = self.platform.http().get("/v1/nodes");
+        let node = &nodes["nodes"][0];
+        let name = node["name"].as_str().unwrap_or_default().to_owned();
+        (
+            name,
+            node["devices"].as_array().cloned().unwrap_or_default(),
+        )
+    }
+
+    fn metrics(&self) -> String {
+        let node = Http {
+            address: self.metrics,
+            token: None,
+        };
+        let reply = node.send("GET", "/metrics", None, b"");
+        reply.map(|reply| reply.text()).unwrap_or_default()
+    }
+}
+
+/// One that lacks these calls.
+pub fn driver(lacks: &[&str], boards: &[Value]) -> Driver {
+    Driver::without(lacks, &json!({ "devices": boards })).expect("the library was built")
+}
+
+pub fn board(number: u32) -> Value {
+    json!({
+        "uuid": format!("GPU-{number}"), "name": "Tesla T4", "memory_mib": 15_360,
+        "utilization_percent": 97, "power_milliwatts": 70_000,
+    })
+}
+
+pub fn with_processes(number: u32, processes: Value) -> Value {
+    let mut board = board(number);
+    board["processes"] = processes;
+    board
+}
+
+/// A process that nobody asked the platform for.
+struct Stranger(Child);
+
+impl Drop for Stranger {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn the_end_of_a_run_is_told_once_nothing_is_left_that_could_hold_its_gpu() {
+    let name = format!("/sys/fs/cgroup/freezer/lingers-{}", std::process::id());
+    let group = Path::new(&name);
+    if !preconditions::is_root() {
+        return skip("needs root");
+    }
+    if std::fs::create_dir(group).is_err() {
+        return skip("no cgroup v1 freezer");
+    }
+    let rig = Rig::with(&[board(1)]);
+    let ended = rig.platform.folder().join("ended");
+    // What is frozen dies as late as what hangs in a driver.
+    let script = format!(
+        "sleep 1000 & echo $! > {name}/cgroup.procs; echo FROZEN > {name}/freezer.state; touch {}",
+        ended.display()
+    );
+    let submit = |name: &str, command: &[&str], gpus: u32| {
+        let spec = json!({
+            "name": name, "command": command, "tags": {"team": "nlp"}, "gpus": gpus,
+        });
+        rig.platform.submit(name, &spec)
+    };
+    let run = submit("lingers", &["sh", "-c", &script], 1);
+    eventually("its program is over", || ended.exists().then_some(()));
+    let next = submit("next", &["true"], 1);
+    // What began later and has ended by now: an end would have been told.
+    let other = submit("other", &["true"], 0);
+    rig.platform.wait_for_end(&other);
+    assert_eq!(rig.platform.run(&run)["state"], "running");
+    assert_eq!(rig.platform.run(&next)["state"], "queued");
+    std::fs::write(group.join("freezer.state"), "THAWED").expect("written");
+    for run in [&run, &next] {
+        assert_eq!(rig.platform.wait_for_end(run)["state"], "succeeded");
+    }
+    std::fs::remove_dir(group).expect("nothing is in it");
+}
+
+#[test]
+fn a_run_that_takes_more_gpu_memory_than_its_cap_is_ended_and_says_so() {
+    let rig = Rig::with(&[board(1)]);
+    let part = || json!({"gpu_share_milli": 400, "gpu_memory_mib": 4_096});
+    let (greedy, greedy_process) = rig.run("greedy", part());
+    let (modest, modest_process) = rig.run("modest", part());
+    let shown = rig.platform.cli(&["runs", "show", &greedy]);
+    let words = shown.expect(0);
+    assert!(
+        words.contains("device memory cap 4 GiB, enforced by"),
+        "{words}"
+    );
+    rig.say(&[with_processes(
+        1,
+        json!([
+            {"process": greedy_process, "memory_mib": 4_097},
+            {"process": modest_process, "memory_mib": 4_096},
+        ]),
+    )]);
+    let ended = rig.platform.wait_for_end(&greedy);
+    assert_eq!(ended["state"], "failed");
+    let told = ended.to_string();
+    let why = "exceeded GPU memory cap: used 4097 MiB of GPU 0, allowed 4096 MiB";
+    assert!(told.contains(why), "{ended:#}");
+    assert_eq!(ended["attempts"][0]["end_kind"], "out-of-memory");
+    // Its neighbour holds all that it may, and was looked at in the same moment.
+    assert_eq!(rig.platform.run(&modest)["state"], "running");
+}
+
+#[test]
+fn devices_are_told_with_the_runs_on_them_and_who_uses_them_beside_the_platform() {
+    let rig = Rig::with(&[board(1), board(2)]);
+    let (run, process) = rig.run("train", json!({"gpus": 1}));
+    let held = rig.platform.run(&run);
+    let held = held["attempts"][0]["members"][0]["devices"][0]["device"].clone();
+    let stranger = Command::new("sleep").arg("1000").spawn().map(Stranger);
+    let stranger = stranger.expect("a process");
+    let (own, foreign) = (
+        json!([{"process": process, "memory_mib": 9_000}]),
+        json!([{"process": stranger.0.id(), "memory_mib": 500}]),
+    );
+    let boards: Vec<Value> = [1, 2]
+        .map(|number| {
+            let is_own = held == format!("GPU-{number}");
+            with_processes(number, if is_own { own.clone() } else { foreign.clone() })
+        })
+        .into();
+    rig.say(&boards);
+
+    let metrics = eventually("Prometheus reads of the stranger", || {
+        let text = rig.metrics();
+        text.contains("platform_off_platform_gpu_seconds_total{")
+            .then_some(text)
+    });
+    let line = |start: &str, with: &str| {
+        let mut lines = metrics.lines();
+        let found = lines.find(|line| line.starts_with(start) && line.contains(with));
+        found
+            .unwrap_or_else(|| panic!("no {start} with {with} in\n{metrics}"))
+            .to_owned()
+    };
+    let used = line("DCGM_FI_DEV_FB_USED{", &format!("run=\"{run}\""));
+    assert!(
+        used.contains("tag_team=\"nlp\"") && used.ends_with(" 9000"),
+        "{used}"
+    );
+    line(
+        "platform_off_platform_gpu_seconds_total{",
+        "command=\"sleep\"",
+    );
+    line("platform_node_disk_free_bytes{", "");
+    line("agent_starts_total", "");
+
+    let nodes = eventually("the node's own view names the stranger", || {
+        let nodes = rig.platform.http().get("/v1/nodes").to_string();
+        nodes
+            .contains(&format!("sleep (process {})", stranger.0.id()))
+            .then_some(nodes)
+    });
+    assert!(nodes.contains("580.95.05, CUDA 13.0"), "{nodes}");
+    let adoption = eventually("the stranger's use is in the books", || {
+        let report = rig.platform.cli(&["adoption", "--json"]).json();
+        (report["off_platform"] != json!([])).then_some(report)
+    });
+    let beside = &adoption["off_platform"][0];
+    assert_eq!(
+        (&beside["command"], &beside["nodes"], &adoption["users"]),
+        (&json!("sleep"), &json!(1), &json!(1))
+    );
+    for what in ["gpu_us", "off_platform_gpu_us"] {
+        assert!(adoption[what].as_u64() > Some(0), "{adoption:#}");
+    }
+    eventually(
+        "the run has how busy its device is beside its own metrics",
+        || {
+            let path = format!(
+                "/v1/tracking/{run}/metrics?key=system/gpu_{}_utilization_percentage&max_points=10",
+                if held == "GPU-1" { 0 } else { 1 }
+            );
+            let reply = rig.platform.http().send("GET", &path, None, b"").ok()?;
+            reply.text().contains("97").then_some(())
+        },
+    );
+}
+
+#[test]
+fn a_device_that_vanishes_under_a_run_is_quarantined_and_the_run_goes_on_on_another() {
+    let rig = Rig::with(&[board(1), board(2)]);
+    let (run, _) = rig.run("train", json!({"gpus": 1}));
+    let device = |run: &Value, attempt: usize| {
+        run["attempts"][attempt]["members"][0]["devices"][0]["device"].clone()
+    };
+    let first = device(&rig.platform.run(&run), 0);
+    let boards: Vec<Value> = [1, 2]
+        .map(|number| {
+            let mut board = board(number);
+            board["is_lost"] = (first == format!("GPU-{number}")).into();
+            board
+        })
+        .into();
+    rig.say(&boards);
+    let again = eventually("it runs on the other device", || {
+        let run = rig.platform.run(&run);
+        let is_there = run["state"] == "running" && device(&run, 1).is_string();
+        is_there.then_some(run)
+    });
+    assert_ne!(device(&again, 1), first, "{again:#}");
+    assert!(
+        again
+            .to_string()
+            .contains("a device that it held is not fit"),
+        "{again:#}"
+    );
+    let (node, devices) = rig.devices();
+    let withheld = devices.iter().find(|device| device["withheld"] == true);
+    let withheld = withheld.unwrap_or_else(|| panic!("none is withheld: {devices:#?}"));
+    assert_eq!(withheld["id"], first);
+    let shown = rig.platform.cli(&["nodes", "show", &node]);
+    let words = shown.expect(0);
+    for part in ["fell off the bus", "quarantined", "restart the node"] {
+        assert!(words.contains(part), "{part:?}: {words}");
+    }
+    eventually("the audit tells of it", || {
+        let audit = rig.platform.cli(&["audit", "list", "--json"]);
+        let audit = audit.expect(0);
+        (audit.contains("node.faults") && audit.contains("off-bus")).then_some(())
+    });
+    // A reset has mended it, and somebody says so; until then it is nobody's.
+    rig.say(&[board(1), board(2)]);
+    let index = withheld["index"].to_string();
+    rig.platform
+        .cli(&["nodes", "release", &node, &index])
+        .expect(0);
+    let (_, devices) = rig.devices();
+    assert!(devices.iter().all(|device| device["withheld"] != true));
+}
+
+#[test]
+fn a_run_that_crashes_because_of_its_device_is_tried_again_as_if_it_had_not_failed() {
+    let rig = Rig::with(&[board(1), board(2)]);
+    let mark = rig.platform.folder().join("crashes");
+    // The second try finds the mark of the first.
+    let script = format!(
+        "mkdir {0} || exit 0; until [ -e {0}/now ]; do sleep 0.01; done; exit 1",
+        mark.display()
+    );
+    let spec = json!({
+        "name": "train", "command": ["sh", "-c", script], "gpus": 1, "tags": {"team": "nlp"},
+    });
+    let run = rig.platform.submit("train", &spec);
+    let held = rig.platform.wait_for(&run, &["running"]);
+    let held = held["attempts"][0]["members"][0]["devices"][0]["index"].clone();
+    eventually("it is there", || mark.exists().then_some(()));
+    let events = json!([{"device": held, "xid": 79}]);
+    let script = json!({"devices": [board(1), board(2)], "events": events});
+    rig.driver.say(&script).expect("written");
+    std::fs::write(mark.join("now"), "").expect("written");
+    let ended = rig.platform.wait_for_end(&run);
+    assert_eq!(ended["state"], "succeeded", "{ended:#}");
+    assert_eq!(
+        ended["attempts"].as_array().map(Vec::len),
+        Some(2),
+        "{ended:#}"
+    );
+}
+
+#[test]
+fn a_device_that_a_stranger_computes_on_is_given_to_no_run() {
+    if !preconditions::is_root() {
+        return skip("needs root");
+    }
+    let rig = Rig::with(&[board(1), board(2)]);
+    let stranger = Command::new("sleep").arg("1000").uid(NOBODY).spawn();
+    let stranger = Stranger(stranger.expect("a process of another user"));
+    let used = json!([{"process": stranger.0.id(), "memory_mib": 500}]);
+    rig.say(&[with_processes(1, used), board(2)]);
+    let words = eventually("the node tells of the stranger", || {
+        let (node, _) = rig.devices();
+        let shown = rig.platform.cli(&["nodes", "show", &node]);
+        let words = shown.expect(0).to_owned();
+        words.contains("used beside the platform").then_some(words)
+    });
+    assert!(words.contains("by sleep of nobody"), "{words}");
+    let (run, _) = rig.run("train", json!({"gpus": 1}));
+    let held = rig.platform.run(&run);
+    let held = &held["attempts"][0]["members"][0]["devices"][0]["device"];
+    assert_eq!(held, "GPU-2");
+    let spec = json!({"name": "next", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}});
+    let next = rig.platform.submit("next", &spec);
+    let explained = rig.platform.cli(&["runs", "explain", &next]);
+    assert!(
+        explained.expect(0).contains("withheld for a fault"),
+        "{explained:?}"
+    );
+}
+
+#[test]
+fn an_operator_withdraws_one_gpu_and_gives_it_back() {
+    let platform = Platform::with_devices(&["2xA100-80G"]);
+    let nodes = platform.http().get("/v1/nodes");
+    let node = nodes["nodes"][0]["name"].as_str().unwrap_or_default();
+    let spec = json!({
+        "name": "train", "command": ["sleep", "1000"], "gpus": 1, "tags": {"team": "nlp"},
+    });
+    let run = platform.submit("train", &spec);
+    platform.wait_for(&run, &["running"]);
+    let held = |attempt: usize| {
+        let run = platform.run(&run);
+        run["attempts"][attempt]["members"][0]["devices"][0]["index"].clone()
+    };
+    let device = held(0);
+    let first = device.to_string();
+    let quarantine = |more: &[&str]| {
+        let asked = [
+            "nodes",
+            "quarantine",
+            node,
+            &first,
+            "--reason",
+            "its fan rattles",
+        ];
+        platform.cli(&[&asked[..], more].concat())
+    };
+    let tried = quarantine(&["--dry-run"]);
+    assert!(tried.expect(0).contains(&run), "{tried:?}");
+    assert_eq!(
+        platform.run(&run)["attempts"].as_array().map(Vec::len),
+        Some(1)
+    );
+    let absent = platform.cli(&["nodes", "quarantine", node, "99", "--dry-run"]);
+    assert!(
+        absent.code != 0 && absent.stderr.contains("no device 99"),
+        "{absent:?}"
+    );
+    quarantine(&["--yes"]).expect(0);
+    eventually("it goes on on the other", || {
+        let other = held(1);
+        (other.is_number() && other != device).then_some(())
+    });
+    let shown = platform.cli(&["nodes", "show", node]);
+    assert!(shown.expect(0).contains("its fan rattles"), "{shown:?}");
+    platform.cli(&["nodes", "release", node, &first]).expect(0);
+    let again = platform.cli(&["nodes", "release", node, &first]);
+    assert_ne!(again.code, 0, "{again:?}");
+    eventually("the audit has why", || {
+        let audit = platform.cli(&["audit", "list", "--json"]);
+        audit.expect(0).contains("its fan rattles").then_some(())
+    });
+}
+
+#[test]
+fn a_fault_is_told_whichever_agent_dies_as_it_writes_it_down() {
+    let mut rig = Rig::with(&[board(1)]);
+    let library = rig.driver.folder().display().to_string();
+    let library = ("LD_LIBRARY_PATH", library.as_str());
+    // Errors that ECC did not mend, and rows that wait to be replaced.
+    for (when, field, fault) in [("before", "4", "ecc"), ("after", "144", "reset-pending")] {
+        rig.platform.kill();
+        let place = format!("{when} persist faults.json#1");
+        rig.platform
+            .set_environment(&[library, ("PLATFORM_CRASH_AT", &place)]);
+        rig.platform.launch();
+        let mut broken = board(1);
+        broken["fields"] = json!({ field: 1 });
+        rig.say(&[broken]);
+        eventually(&format!("it dies {place}"), || rig.platform.ended());
+        rig.platform.kill();
+        rig.platform.set_environment(&[library]);
+        rig.platform.launch();
+        rig.platform.ready();
+        eventually(&format!("{fault} is told"), || {
+            let nodes = rig.platform.http().get("/v1/nodes").to_string();
+            nodes.contains(&format!("\"{fault}\"")).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_driver_that_hangs_keeps_no_run_from_starting_or_ending() {
+    let rig = Rig::with(&[board(1)]);
+    eventually("the device is up", || {
+        rig.metrics().contains("platform_device_up{").then_some(())
+    });
+    let script = json!({"devices": [board(1)], "hangs": ["nvmlDeviceGetMemoryInfo_v2"]});
+    rig.driver.say(&script).expect("written");
+    eventually("nothing is known of the device", || {
+        let metrics = rig.metrics();
+        let is_unknown = !metrics.contains("platform_device_up{");
+        (is_unknown && metrics.contains("platform_node_cpu_percent{")).then_some(())
+    });
+    eventually("its node says so", || {
+        let (_, devices) = rig.devices();
+        (devices[0]["unknown"] == true).then_some(())
+    });
+    eventually("and what to do", || {
+        let nodes = rig.platform.http().get("/v1/nodes").to_string();
+        nodes.contains("driver-hangs").then_some(())
+    });
+    let run = rig.platform.submit(
+        "short",
+        &json!({"name": "short", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}}),
+    );
+    assert_eq!(rig.platform.wait_for_end(&run)["state"], "succeeded");
+    rig.say(&[board(1)]);
+    eventually("the device is up again", || {
+        rig.metrics().contains("platform_device_up{").then_some(())
+    });
+}
+
+#[test]
+fn an_agent_that_starts_again_while_the_driver_hangs_is_heard_before_its_runs_are_given_up() {
+    let platform = Platform::start_with(Options {
+        devices: vec!["none".to_owned()],
+        ..Options::default()
+    });
+    let driver = driver(&[], &[board(1)]);
+    let mut node = SecondNode::join_with_driver("node-2", &platform, driver.folder());
+    let [ping, pong] = ["ping", "pong"].map(|name| platform.folder().join(name));
+    let script = r#"until [ -e "$0" ]; do sleep 0.05; done; touch "$1"; exec sleep 1000"#;
+    let command = json!(["sh", "-c", script, ping, pong]);
+    let spec = json!({"name": "lives", "command": command, "gpus": 1, "tags": {"team": "nlp"}});
+    let run = platform.submit("lives", &spec);
+    platform.wait_for(&run, &["running"]);
+    let hangs = json!({"devices": [board(1)], "hangs": ["nvmlInit_v2"]});
+    driver.say(&hangs).expect("written");
+    node.restart();
+    let restarted = Instant::now();
+    eventually("it is heard again", || {
+        let nodes = platform.http().get("/v1/nodes");
+        let mut nodes = nodes["nodes"].as_array()?.iter();
+        let node = nodes.find(|one| one["name"] == node.name())?;
+        let heard_ago = Duration::from_millis(node["heard_ago_ms"].as_u64()?);
+        (heard_ago < restarted.elapsed()).then_some(())
+    });
+    // Had the heartbeat come too late for the lease, the watchdog would have killed the run.
+    std::fs::write(&ping, "").expect("written");
+    eventually("the run responds or has been lost", || {
+        (pong.exists() || platform.run(&run)["state"] != "running").then_some(())
+    });
+    let run = platform.run(&run);
+    let attempts = run["attempts"].as_array().map(Vec::len);
+    assert_eq!(
+        (&run["state"], attempts),
+        (&json!("running"), Some(1)),
+        "{run:#}"
+    );
+}
+
+#[test]
+fn an_agent_whose_driver_was_late_starts_anew_by_itself_and_has_its_devices() {
+    let platform = Platform::start_with(Options {
+        devices: vec!["none".to_owned()],
+        ..Options::default()
+    });
+    let driver = driver(&[], &[board(1)]);
+    let mut node = SecondNode::join_with_driver("node-2", &platform, driver.folder());
+    // As after a start of the node, when nobody knows its devices. 18 is NVML_ERROR_LIB_RM_VERSION_MISMATCH.
+    std::fs::remove_file(node.data().join("devices.json")).expect("it was written down");
+    let late = json!({"devices": [board(1)], "fails": {"nvmlInit_v2": 18}});
+    driver.say(&late).expect("written");
+    node.restart();
+    let has_devices = |count: usize| {
+        let nodes = platform.http().get("/v1/nodes");
+        let mut nodes = nodes["nodes"].as_array()?.iter();
+        let node = nodes.find(|one| one["name"] == node.name())?;
+        (node["devices"].as_array()?.len() == count).then_some(())
+    };
+    eventually("it has none", || has_devices(0));
+    driver
+        .say(&json!({ "devices": [board(1)] }))
+        .expect("written");
+    eventually("it has its own", || has_devices(1));
+}
+
+/// Machines whose GPU is not as others are: their drivers, how many devices runs have there, and what `platform agent
+/// doctor` says of it.
+pub fn unusual_machines() -> [(&'static str, Driver, usize, &'static str, &'static str); 4] {
+    let mut integrated = json!({"uuid": "GPU-1", "name": "NVIDIA GB10", "is_integrated": true});
+    integrated["utilization_percent"] = 3.into();
+    let mut cut = board(1);
+    cut["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
+    let mut lost = board(1);
+    lost["is_lost"] = true.into();
+    let too_old = ["nvmlDeviceGetMemoryInfo_v2"];
+    [
+        (
+            "integrated",
+            driver(&[], &[integrated]),
+            1,
+            "memory of the machine",
+            "whole GPUs",
+        ),
+        ("sliced", driver(&[], &[cut]), 1, "", ""),
+        (
+            "lost",
+            driver(&[], &[lost]),
+            0,
+            "fallen off the bus",
+            "restart the node",
+        ),
+        (
+            "too-old",
+            driver(&too_old, &[board(1)]),
+            0,
+            "too old",
+            "510 or later",
+        ),
+    ]
+}
+
+#[test]
+fn a_node_joins_with_an_integrated_a_sliced_or_a_lost_gpu_and_with_a_driver_too_old() {
+    let platform = Platform::start_with(Options {
+        devices: vec!["none".to_owned()],
+        ..Options::default()
+    });
+    for (name, driver, devices, ..) in unusual_machines() {
+        let node = SecondNode::join_with_driver(name, &platform, driver.folder());
+        // A node without GPUs to give is good for all other runs, and says what is wrong.
+        let told = eventually("it has joined, and says what is wrong", || {
+            let nodes = platform.http().get("/v1/nodes");
+            let mut nodes = nodes["nodes"].as_array()?.iter();
+            let told = nodes.find(|one| one["name"] == node.name())?.clone();
+            let faults = told["faults"].to_string();
+            let says_so = faults.contains("GPUs of this node are of no use");
+            (says_so == (devices == 0)).then_some(told)
+        });
+        let found = told["devices"].as_array().map(Vec::len);
+        assert_eq!(found, Some(devices), "{told:#}");
+    }
+}
+
+#[test]
+fn a_short_run_has_how_busy_its_gpu_was_while_it_ran_and_not_before() {
+    let rig = Rig::with(&[board(1)]);
+    let busy = |percent: u32| {
+        let mut board = board(1);
+        board["utilization_percent"] = percent.into();
+        rig.say(&[board]);
+        let spec =
+            json!({"name": "short", "command": ["sleep", "3"], "gpus": 1, "tags": {"team": "nlp"}});
+        let run = rig.platform.submit(&format!("busy-{percent}"), &spec);
+        rig.platform.wait_for_end(&run);
+        let path = format!("/v1/tracking/{run}/metrics?key=system/gpu_0_utilization_percentage");
+        let points = eventually("it has a reading", || {
+            let points = rig.platform.http().get(&path);
+            let points = points["points"].as_array()?.clone();
+            (!points.is_empty()).then_some(points)
+        });
+        for point in &points {
+            assert_eq!(point["value"].as_f64(), Some(percent.into()), "{points:?}");
+        }
+    };
+    busy(10);
+    busy(90);
+}
+
+#[test]
+fn a_run_with_an_instance_of_a_gpu_to_itself_is_held_to_that() {
+    let slice = |name: &str| json!({"uuid": name, "profile": "1g.10gb", "memory_mib": 9_728});
+    let mut cut = board(1);
+    cut["slices"] = json!([slice("MIG-a"), slice("MIG-b")]);
+    let rig = Rig::with(&[cut]);
+    let (run, _) = rig.run("train", json!({"gpus": 1}));
+    let view = rig.platform.run(&run);
+    let device = &view["attempts"][0]["members"][0]["devices"][0]["device"];
+    assert!(
+        device.as_str().is_some_and(|id| id.starts_with("MIG-")),
+        "{view:#}"
+    );
+    let shown = rig.platform.cli(&["runs", "show", &run]);
+    let words = "enforced by its own MIG instance";
+    assert!(shown.expect(0).contains(words), "{shown:?}");
+}
+
+#[test]
+fn a_node_whose_driver_is_of_two_versions_takes_no_runs_says_so_and_loses_none() {
+    let mut rig = Rig::with(&[board(1), board(2)]);
+    let (lives, _) = rig.run("lives", json!({"gpus": 1}));
+    rig.platform.kill();
+    // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
+    let upgraded = json!({"devices": [board(1), board(2)], "fails": {"nvmlInit_v2": 18}});
+    rig.driver.say(&upgraded).expect("written");
+    rig.platform.launch();
+    rig.platform.ready();
+    let unfit = eventually("the node takes nothing", || {
+        let node = rig.platform.http().get("/v1/nodes")["nodes"][0].clone();
+        Some(node).filter(|node| node["state"] == "unfit")
+    });
+    assert!(unfit.to_string().contains("two versions"), "{unfit:#}");
+    let spec = json!({"name": "waits", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}});
+    let waits = rig.platform.submit("waits", &spec);
+    let explained = rig.platform.cli(&["runs", "explain", &waits]);
+    assert!(explained.expect(0).contains("not ready"), "{explained:?}");
+    assert_eq!(rig.platform.run(&lives)["state"], "running");
+    rig.say(&[board(1), board(2)]);
+    assert_eq!(rig.platform.wait_for_end(&waits)["state"], "succeeded");
+    let lives = rig.platform.run(&lives);
+    assert_eq!(lives["state"], "running");
+    assert_eq!(lives["attempts"].as_array().map(Vec::len), Some(1));
+}
+
+#[test]
+fn a_node_whose_container_toolkit_an_image_could_abuse_takes_no_runs_and_says_so() {
+    if !preconditions::has_docker() {
+        return skip("no Docker daemon");
+    }
+    let text = "#!/bin/sh\necho 'NVIDIA Container Toolkit CLI version 1.16.2'\n";
+    let (rig, _programs) = Rig::with_program(driver(&[], &[board(1)]), "nvidia-ctk", text, &[]);
+    let node = || rig.platform.http().get("/v1/nodes")["nodes"][0].clone();
+    let reason = eventually("the node takes nothing", || {
+        let node = node();
+        (node["state"] == "unfit")
+            .then(|| node["faults"][0]["words"].as_str().map(str::to_owned))?
+    });
+    assert!(
+        reason.contains("1.16.2") && reason.contains("CVE-2025-23266"),
+        "{reason}"
+    );
+}
+
+/// As NVIDIA's: `-d` starts a daemon, which is a file here, and what stands on standard input is a question to it. It has
+/// a server once somebody has asked for one.
+pub const MPS_CONTROL: &str = r#"#!/bin/sh
+daemon="$CUDA_MPS_PIPE_DIRECTORY/control"
+if [ "$1" = -d ]; then
+    [ -e "$daemon" ] && exit 1
+    echo "$CUDA_VISIBLE_DEVICES" >>"$CUDA_MPS_LOG_DIRECTORY/started"
+    exec touch "$daemon"
+fi
+read -r question
+[ -e "$daemon" ] || exit 1
+case "$question" in
+    "start_server -uid 0") echo 7 >"$daemon" ;;
+    get_server_list) cat "$daemon" ;;
+    "get_server_status 7") echo ACTIVE ;;
+esac
+"#;
+
+#[test]
+fn runs_that_share_a_gpu_are_held_to_their_parts_by_mps_where_the_node_asks_for_it() {
+    // One that could hold control groups itself would.
+    let driver = driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1)]);
+    let program = "nvidia-cuda-mps-control";
+    let (rig, _programs) = Rig::with_program(driver, program, MPS_CONTROL, &["--mps"]);
+    let told = |name: &str, part: Value| {
+        let (run, process) = rig.run(name, part);
+        let environment = std::fs::read(format!("/proc/{process}/environ")).expect("it lives");
+        let environment = String::from_utf8_lossy(&environment).into_owned();
+        // The daemon renumbers its GPU, so an index would be ambiguous.
+        assert!(environment.contains("CUDA_VISIBLE_DEVICES=GPU-1\0"));
+        let variables = environment.split('\0');
+        let mut told: Vec<String> = variables
+            .filter_map(|variable| variable.strip_prefix("CUDA_MPS_").map(str::to_owned))
+            .collect();
+        told.sort();
+        (run, told)
+    };
+    let (first, variables) = told(
+        "first",
+        json!({"gpu_share_milli": 250, "gpu_memory_mib": 3_000}),
+    );
+    assert_eq!(variables[0], "ACTIVE_THREAD_PERCENTAGE=25");
+    assert_eq!(variables[1], "PINNED_DEVICE_MEM_LIMIT=0=3000M");
+    assert!(variables[2].ends_with("/GPU-1"), "{variables:?}");
+    let shown = rig.platform.cli(&["runs", "show", &first]);
+    assert!(
+        shown
+            .expect(0)
+            .contains("enforced by MPS for each of its processes"),
+        "{shown:?}"
+    );
+    let refused = rig.platform.submit(
+        "refused",
+        &json!({
+            "name": "refused", "tags": {"team": "nlp"}, "gpu_share_milli": 250, "gpu_memory_mib": 3_000,
+            "command": ["sh", "-c", "echo 'torch.OutOfMemoryError: CUDA out of memory.' >&2; exit 1"],
+        }),
+    );
+    rig.platform.wait_for_end(&refused);
+    let shown = rig.platform.cli(&["runs", "show", &refused]);
+    let says = "exceeded GPU memory cap: used 0 MiB of GPU 0 and wanted more, allowed 3000 MiB";
+    assert!(shown.expect(0).contains(says), "{shown:?}");
+    let (_, again) = told("second", json!({"gpu_share_milli": 250}));
+    assert_eq!(again[2], variables[2], "they share one daemon");
+    let log = rig.platform.home().join("data/agent/mps/GPU-1/started");
+    let started = || std::fs::read_to_string(&log).expect("a log");
+    assert_eq!(started(), "GPU-1\n");
+    let daemon = Path::new(variables[2].split_once('=').expect("a value").1);
+    std::fs::remove_file(daemon.join("control")).expect("it dies");
+    eventually("the next is there for what the runs start later", || {
+        (started() == "GPU-1\nGPU-1\n" && daemon.join("control").exists()).then_some(())
+    });
+    // A daemon stays with its node.
+    let folder = daemon.parent().expect("all daemons' folder");
+    std::fs::remove_dir_all(folder).expect("removed");
+}

@@ -1,0 +1,271 @@
+//! Somebody goes into a live run: by `platform exec`, and to a port of it.
+
+use super::docker::{IMAGE, with_engine};
+use platform_e2e::{Finished, Platform, SecondNode, eventually, finish};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+
+/// Answers whoever connects with what they say.
+const ECHO: &str = "
+import socketserver
+
+class Echo(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.wfile.write(b'heard ' + self.rfile.readline())
+
+server = socketserver.TCPServer(('127.0.0.1', 0), Echo)
+print('port', server.server_address[1], flush=True)
+server.serve_forever()
+";
+
+/// Starts a run that listens; answers its id and its port.
+fn listen(platform: &Platform, name: &str, more: Value) -> (String, String) {
+    let mut spec = json!({
+        "name": name, "command": ["python3", "-c", ECHO], "tags": {"team": "nlp"},
+        "environment": {"OF_THE_RUN": "yes"},
+    });
+    if let (Some(spec), Some(more)) = (spec.as_object_mut(), more.as_object()) {
+        spec.extend(more.clone());
+    }
+    let run = platform.submit(name, &spec);
+    platform.wait_for(&run, &["running"]);
+    let port = eventually("it says where it listens", || {
+        let log = platform.cli(&["logs", &run]);
+        let port = log.stdout.strip_prefix("port ")?.trim().to_owned();
+        (!port.is_empty()).then_some(port)
+    });
+    (run, port)
+}
+
+fn exec(platform: &Platform, run: &str, script: &str) -> Finished {
+    platform.cli(&["exec", run, "--", "sh", "-c", script])
+}
+
+/// A `port-forward` under way, and where it leads from here.
+struct Forward(Child, String);
+
+impl Forward {
+    fn to(platform: &Platform, run: &str, port: &str) -> Self {
+        let asked = ["port-forward", run, port, "--local", "0", "--json"];
+        let mut child = platform
+            .command(&asked)
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let mut line = String::new();
+        let output = child.stdout.as_mut().expect("a pipe");
+        BufReader::new(output).read_line(&mut line).expect("a line");
+        let told: Value = serde_json::from_str(&line).unwrap_or_default();
+        let address = told["address"].as_str().unwrap_or_default();
+        Self(child, address.trim_start_matches("http://").to_owned())
+    }
+
+    fn ask(&self, what: &str) -> String {
+        let mut stream = TcpStream::connect(&self.1).expect("it listens");
+        writeln!(stream, "{what}").expect("sent");
+        let mut answer = String::new();
+        let _ = stream.read_to_string(&mut answer);
+        answer
+    }
+}
+
+impl Drop for Forward {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// What holds wherever the run is.
+fn is_entered(platform: &Platform, run: &str, port: &str) {
+    let script = "echo $OF_THE_RUN; echo wrong >&2; exit 7";
+    let entered = exec(platform, run, script);
+    assert_eq!(
+        (entered.code, entered.stdout.as_str()),
+        (7, "yes\n"),
+        "{entered:?}"
+    );
+    assert!(entered.stderr.contains("wrong"), "{entered:?}");
+    let mut fed = platform.command(&["exec", run, "--", "wc", "-c"]);
+    fed.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut fed = fed.spawn().expect("it starts");
+    let mut input = fed.stdin.take().expect("a pipe");
+    input
+        .write_all(&vec![b'x'; 3_000_000])
+        .expect("it reads all");
+    drop(input);
+    let counted = fed.wait_with_output().expect("it ends");
+    assert_eq!(String::from_utf8_lossy(&counted.stdout).trim(), "3000000");
+    // Nobody reads what is sent, and all that is written comes nevertheless.
+    let script = "head -c 1 >/dev/null; seq 1 20000; exit 3";
+    let mut unread = platform.command(&["exec", run, "--", "sh", "-c", script]);
+    unread.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut unread = unread.spawn().expect("it starts");
+    let mut input = unread.stdin.take().expect("a pipe");
+    let writing = std::thread::spawn(move || input.write_all(&vec![b'x'; 3_000_000]));
+    let ended = unread.wait_with_output().expect("it ends");
+    let lines = String::from_utf8_lossy(&ended.stdout).lines().count();
+    assert_eq!((lines, ended.status.code()), (20_000, Some(3)));
+    // It fails where the pipe was closed in between.
+    let _ = writing.join();
+    let forward = Forward::to(platform, run, port);
+    assert_eq!(forward.ask("one"), "heard one\n");
+    assert_eq!(forward.ask("two"), "heard two\n");
+}
+
+#[test]
+fn a_run_is_entered_by_its_owner_alone_and_the_audit_tells_of_it() {
+    let platform = Platform::start();
+    let (run, port) = listen(&platform, "serve", json!({}));
+    is_entered(&platform, &run, &port);
+    // Its network is the node's, and of that a visitor has only what the run listens on.
+    let own = platform.url();
+    let own = own.rsplit(':').next().unwrap_or_default();
+    assert_eq!(Forward::to(&platform, &run, own).ask("anybody?"), "");
+
+    for purpose in ["wc -c", &format!("port {port}")] {
+        eventually(&format!("the audit has {purpose}"), || {
+            let audit = platform.cli(&["audit", "list", "--json"]);
+            audit.expect(0).contains(purpose).then_some(())
+        });
+    }
+    let created = platform.cli(&[
+        "tokens", "create", "--user", "eve", "--role", "member", "--json",
+    ]);
+    let token = created.json()["secret"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned();
+    let refused = platform.cli(&["exec", &run, "--token", &token, "--", "true"]);
+    assert_eq!(refused.code, 3, "{refused:?}");
+    // Who attaches is told of, and so is whoever follows what another runs.
+    let follow = ["logs", "--follow", &run, "--token", &token];
+    for (is_eve, follows) in [(true, &follow[..]), (false, &["runs", "attach", &run])] {
+        let mut following = platform.command(follows);
+        following.stdout(Stdio::null()).stderr(Stdio::null());
+        let mut following = following.spawn().expect("it starts");
+        eventually("the audit tells who follows its output", || {
+            let audit = platform.cli(&["audit", "list", "--json"]).json();
+            let entries = audit["entries"].as_array()?.clone();
+            let mut told = entries.iter().filter(|entry| {
+                let is_hers = entry["actor"] == "user:eve@default";
+                is_hers == is_eve && entry.to_string().contains("its output")
+            });
+            told.next().map(drop)
+        });
+        let _ = following.kill();
+        let _ = following.wait();
+    }
+
+    let stays = exec(
+        &platform,
+        &run,
+        "setsid sleep 1234.5 >/dev/null 2>&1 & echo started",
+    );
+    assert_eq!(stays.expect(0), "started\n");
+    eventually("nothing stays that a visitor has started", || {
+        let found = finish(Command::new("pgrep").args(["-f", "sleep 1234.5"]));
+        (found.code == 1).then_some(())
+    });
+    platform.cli(&["stop", &run, "--yes"]).expect(0);
+    platform.wait_for_end(&run);
+    let late = platform.cli(&["exec", &run, "--", "true"]);
+    assert_ne!(late.code, 0, "{late:?}");
+    assert!(late.stderr.contains("does not run"), "{late:?}");
+}
+
+#[test]
+fn a_run_in_a_container_is_entered_within_it() {
+    let Some(platform) = with_engine() else {
+        return;
+    };
+    let (run, port) = listen(&platform, "serve", json!({"image": IMAGE}));
+    is_entered(&platform, &run, &port);
+    let within = exec(&platform, &run, "test -e /.dockerenv && echo within");
+    assert_eq!(within.expect(0), "within\n");
+    has_terminal(&platform, &run);
+    // The engine would run it for ever.
+    platform.cli(&["stop", &run, "--yes"]).expect(0);
+    platform.wait_for_end(&run);
+}
+
+/// Starts a shell from a terminal on this side, and has it say where it is.
+fn has_terminal(platform: &Platform, run: &str) {
+    // Python's own pty, for the client wants a terminal on its side too.
+    let script = "
+import os, pty, sys
+written = b''
+def read(descriptor):
+    global written
+    data = os.read(descriptor, 1024)
+    written += data
+    return data
+status = pty.spawn(sys.argv[1:], read)
+sys.exit(os.waitstatus_to_exitcode(status))
+";
+    let command = platform.command(&["exec", run]);
+    let mut shell = Command::new("python3");
+    shell
+        .args(["-c", script])
+        .arg(command.get_program())
+        .args(command.get_args());
+    let variables = command
+        .get_envs()
+        .filter_map(|(name, value)| Some((name, value?)));
+    shell.envs(variables).env("TERM", "vt100");
+    shell.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut shell = shell.spawn().expect("it starts");
+    let mut input = shell.stdin.take().expect("a pipe");
+    // What a terminal writes may begin as a frame of the container engine does.
+    input
+        .write_all(
+            b"printf '\\001\\001\\001\\001\\377\\377\\377\\377'; test -t 0 && echo on $TERM for $OF_THE_RUN; exit 5\n",
+        )
+        .expect("written");
+    let ended = shell.wait_with_output().expect("it ends");
+    let text = String::from_utf8_lossy(&ended.stdout).into_owned();
+    assert!(text.contains("on vt100 for yes"), "{text}");
+    assert_eq!(ended.status.code(), Some(5), "{text}");
+    drop(input);
+}
+
+#[test]
+fn a_shell_has_a_terminal_of_its_own_until_the_token_is_revoked() {
+    let platform = Platform::start();
+    let (run, _) = listen(&platform, "serve", json!({}));
+    has_terminal(&platform, &run);
+    let created = platform.cli(&[
+        "tokens",
+        "create",
+        "--user",
+        "eve",
+        "--role",
+        "tenant-admin",
+        "--json",
+    ]);
+    let created = created.json();
+    let secret = created["secret"].as_str().unwrap_or_default();
+    let id = created["token"]["id"].as_str().unwrap_or_default();
+    let asked = ["exec", &run, "--token", secret, "--", "sh", "-c"];
+    let mut visit = platform.command(&[&asked[..], &["echo in; exec sleep 1000"]].concat());
+    visit.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut visit = visit.spawn().expect("it starts");
+    let mut line = String::new();
+    let output = visit.stdout.as_mut().expect("a pipe");
+    BufReader::new(output).read_line(&mut line).expect("a line");
+    assert_eq!(line, "in\n");
+    platform.cli(&["tokens", "revoke", id]).expect(0);
+    let ended = visit.wait_with_output().expect("it ends");
+    let why = String::from_utf8_lossy(&ended.stderr).into_owned();
+    assert!(why.contains("your token holds no more"), "{why}");
+}
+
+#[test]
+fn a_run_on_another_node_is_entered_through_the_coordinator() {
+    let platform = Platform::start();
+    let _node = SecondNode::join(&platform, "far", "1xA100-80G");
+    let (run, port) = listen(&platform, "serve", json!({"pool": "far"}));
+    is_entered(&platform, &run, &port);
+}

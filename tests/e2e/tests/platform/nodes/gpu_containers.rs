@@ -1,0 +1,158 @@
+//! GPUs of containers, as far as the engine can tell: it asks NVIDIA's hook for them as it would on a GPU node, and a
+//! stand-in puts files in the place of devices.
+
+use super::devices::{MPS_CONTROL, Rig, board, driver, make_program, with_processes};
+use platform_e2e::Engine;
+use platform_e2e::wait::eventually;
+use serde_json::{Value, json};
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+const TOOLKIT: &str = "#!/bin/sh\necho 'NVIDIA Container Toolkit CLI version 1.17.8'\n";
+/// As NVIDIA's, it is called with the container's state when its folders are laid out, and looks in its variables. The
+/// driver's programs come with the devices.
+const HOOK: &str = r#"#!/usr/bin/env python3
+import json, os, subprocess, sys
+state = json.load(sys.stdin)
+with open(os.path.join(state["bundle"], "config.json")) as file:
+    spec = json.load(file)
+variables = dict(variable.split("=", 1) for variable in spec["process"]["env"])
+root = os.path.join(state["bundle"], spec["root"]["path"])
+inside = ["nsenter", "--target", str(state["pid"]), "--mount"]
+for device in variables["NVIDIA_VISIBLE_DEVICES"].split(","):
+    subprocess.run([*inside, "touch", f"{root}/dev/nvidia-{device}"], check=True)
+if variables.get("NVIDIA_MOFED") == "enabled":
+    subprocess.run([*inside, "touch", f"{root}/dev/nvidia-adapter"], check=True)
+program = os.path.join(os.path.dirname(__file__), "nvidia-cuda-mps-control")
+subprocess.run([*inside, "install", "-D", program, f"{root}/usr/bin/nvidia-cuda-mps-control"], check=True)
+"#;
+/// No other process on this machine has it.
+const SLEEP_S: &str = "86397";
+
+/// The process of this machine that is the sleeping workload of a container.
+fn sleeper() -> Option<u32> {
+    let processes = std::fs::read_dir("/proc").ok()?.flatten();
+    let mut numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    numbers.find(|process| {
+        let line = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
+        line == format!("sleep\0{SLEEP_S}\0").as_bytes()
+    })
+}
+
+/// What an engine needs to give containers GPUs, and MPS with them.
+pub fn make_toolkit(programs: &Path) {
+    make_program(programs, "nvidia-ctk", TOOLKIT);
+    make_program(programs, "nvidia-container-runtime-hook", HOOK);
+    make_program(programs, "nvidia-cuda-mps-control", MPS_CONTROL);
+}
+
+/// An image in which there is no shell.
+fn make_bare_image(engine: &Engine) -> &'static str {
+    let name = "platform-test/bare:1";
+    let mut build = Command::new("docker");
+    build
+        .args(["build", "--network", "none", "--tag", name, "-"])
+        .env("DOCKER_HOST", engine.address())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null());
+    let mut building = build.spawn().expect("docker");
+    let mut input = building.stdin.take().expect("a pipe");
+    let steps = b"FROM platform-test/busybox:1\nRUN [\"busybox\", \"rm\", \"/bin/sh\"]\n";
+    input.write_all(steps).expect("it listens");
+    drop(input);
+    assert!(building.wait().expect("it ends").success());
+    name
+}
+
+#[test]
+fn a_container_sees_the_gpu_that_it_was_granted_alone_and_is_held_to_its_part() {
+    let programs = tempfile::tempdir().expect("a folder");
+    make_toolkit(programs.path());
+    let Some(engine) = Engine::start_with(programs.path()) else {
+        return;
+    };
+    let rig = Rig::start(
+        // One that could hold control groups itself would.
+        driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1), board(2)]),
+        Some(programs.path()),
+        &["--mps"],
+        &[("DOCKER_HOST", engine.address())],
+    );
+    let submit = |name: &str, script: &str, part: Value| {
+        let mut spec = json!({
+            "name": name, "command": ["sh", "-c", script], "tags": {"team": "nlp"},
+            "image": "platform-test/busybox:1",
+        });
+        if let (Some(spec), Some(part)) = (spec.as_object_mut(), part.as_object()) {
+            spec.extend(part.clone());
+        }
+        rig.platform.submit(name, &spec)
+    };
+    let device = |run: &Value| {
+        let device = &run["attempts"][0]["members"][0]["devices"][0]["device"];
+        device.as_str().unwrap_or_default().to_owned()
+    };
+
+    let part = || json!({"gpu_share_milli": 400, "gpu_memory_mib": 4_096});
+    let tells = "env | grep ^CUDA_MPS_ | sort";
+    let greedy = submit("greedy", &format!("{tells}; exec sleep {SLEEP_S}"), part());
+    let held = device(&rig.platform.wait_for(&greedy, &["running"]));
+    let look = "ls /dev | grep nvidia; echo $NVIDIA_VISIBLE_DEVICES";
+    // It asks for all of them, and for the node's adapters, as many images do.
+    let all = json!({"NVIDIA_VISIBLE_DEVICES": "all", "NVIDIA_MOFED": "enabled"});
+    let all = json!({"gpus": 1, "environment": all});
+    let whole = submit("whole", look, all);
+    let ended = rig.platform.wait_for_end(&whole);
+    assert_eq!(ended["state"], "succeeded", "{ended:#}");
+    let other = device(&ended);
+    assert_ne!(other, held);
+    let log = rig.platform.cli(&["logs", &whole]);
+    assert_eq!(log.expect(0), format!("nvidia-{other}\n{other}\n"));
+
+    let is_shown = |run: &str, words: &str| {
+        eventually(&format!("{run}: {words}"), || {
+            let shown = rig.platform.cli(&["runs", "show", run]);
+            shown.expect(0).contains(words).then_some(())
+        });
+    };
+    is_shown(&greedy, "only the granted devices are visible");
+    is_shown(&greedy, "device memory cap 4 GiB, enforced by MPS");
+    // The server's own part is left to it.
+    let log = rig.platform.cli(&["logs", &greedy]);
+    let told = "CUDA_MPS_LOG_DIRECTORY=/tmp/mps\nCUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=4032M\n\
+                CUDA_MPS_PIPE_DIRECTORY=/tmp/mps\n";
+    assert_eq!(log.expect(0), told);
+    let mut bare = part();
+    bare["image"] = make_bare_image(&engine).into();
+    bare["command"] = json!([
+        "busybox",
+        "sh",
+        "-c",
+        "echo $CUDA_MPS_PIPE_DIRECTORY.; sleep 1000"
+    ]);
+    let bare = submit("bare", "", bare);
+    eventually("it runs without a shell", || {
+        let log = rig.platform.cli(&["logs", &bare]);
+        (log.stdout == ".\n").then_some(())
+    });
+    is_shown(&bare, "device memory cap 4 GiB, enforced by watching");
+
+    let process = eventually("the workload sleeps", sleeper);
+    let taken = json!([{"process": process, "memory_mib": 4_097}]);
+    let boards = [1, 2].map(|number| {
+        let is_its = held == format!("GPU-{number}");
+        with_processes(number, if is_its { taken.clone() } else { json!([]) })
+    });
+    rig.say(&boards);
+    let ended = rig.platform.wait_for_end(&greedy);
+    assert_eq!(
+        ended["attempts"][0]["end_kind"], "out-of-memory",
+        "{ended:#}"
+    );
+    let told = ended.to_string();
+    assert!(
+        told.contains("exceeded GPU memory cap: used 4097 MiB"),
+        "{ended:#}"
+    );
+}

@@ -1,0 +1,113 @@
+//! What Debian's own engine cannot show: the newest one, on control groups of version 2, as a GPU node of today has them.
+
+use super::devices::{Rig, board, driver};
+use super::gpu_containers::make_toolkit;
+use platform_e2e::platform::finish;
+use platform_e2e::small_disk::rerun;
+use platform_e2e::{Engine, eventually};
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::Command;
+
+/// Set for the copy of a test that has mounts of its own.
+const INSIDE: &str = "PLATFORM_TEST_HAS_UNIFIED_GROUPS";
+/// The machine may have its limits in trees of version 1; then there are none in the one tree, and all else is there.
+const MOUNT: &str = r#"
+umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup && exec "$0" "$@"
+"#;
+
+/// Devices as `nvidia-ctk cdi generate` writes them down, with files of this machine in their place.
+fn specify_devices(folder: &Path) {
+    let device = |number: u32| {
+        let node = json!({"path": format!("/dev/nvidia{number}"), "hostPath": "/dev/zero"});
+        json!({"name": format!("GPU-{number}"), "containerEdits": {"deviceNodes": [node]}})
+    };
+    let text =
+        json!({"cdiVersion": "0.5.0", "kind": "nvidia.com/gpu", "devices": [device(1), device(2)]});
+    std::fs::write(folder.join("nvidia.json"), text.to_string()).expect("written");
+}
+
+#[test]
+fn containers_have_their_gpus_by_cdi_their_caps_by_the_driver_and_outlive_the_engine() {
+    if !Engine::require_newest() {
+        return;
+    }
+    if std::env::var_os(INSIDE).is_none() {
+        let mut inside = Command::new("unshare");
+        return rerun(inside.args(["--mount", "sh", "-c", MOUNT]).env(INSIDE, "1"));
+    }
+    let folder = tempfile::tempdir().expect("a folder");
+    make_toolkit(folder.path());
+    specify_devices(folder.path());
+    let mut engine = Engine::start_newest(folder.path(), folder.path());
+    let mut rig = Rig::start(
+        driver(&[], &[board(1), board(2)]),
+        Some(folder.path()),
+        &[],
+        &[("DOCKER_HOST", engine.address())],
+    );
+    let submit = |name: &str, script: &str, part: &Value| {
+        let mut spec = json!({
+            "name": name, "command": ["sh", "-c", script], "tags": {"team": "nlp"},
+            "image": "platform-test/busybox:1",
+        });
+        if let (Some(spec), Some(part)) = (spec.as_object_mut(), part.as_object()) {
+            spec.extend(part.clone());
+        }
+        rig.platform.submit(name, &spec)
+    };
+    let ticks = "for tick in $(seq 60); do echo tick $tick; sleep 0.2; done";
+    let capped = json!({"gpu_share_milli": 400, "gpu_memory_mib": 4_096});
+    let lives = submit("lives", ticks, &capped);
+    let held = rig.platform.wait_for(&lives, &["running"]);
+    let held = held["attempts"][0]["members"][0]["devices"][0]["device"].clone();
+
+    let whole = submit(
+        "whole",
+        "ls /dev | grep nvidia; head -c 3 /dev/nvidia* | wc -c",
+        &json!({"gpus": 1}),
+    );
+    let ended = rig.platform.wait_for_end(&whole);
+    assert_eq!(ended["state"], "succeeded", "{ended:#}");
+    let other = if held == "GPU-1" { 2 } else { 1 };
+    let log = rig.platform.cli(&["logs", &whole]);
+    assert_eq!(log.expect(0), format!("nvidia{other}\n3\n"));
+
+    let shown = eventually("the driver holds it to its part", || {
+        let shown = rig.platform.cli(&["runs", "show", &lives]);
+        let words = "device memory cap 4 GiB, enforced by the driver for its control group";
+        shown.expect(0).contains(words).then_some(shown.stdout)
+    });
+    let limits = rig.limits();
+    let mut limits = limits.iter().filter(|limit| limit["device"] == held);
+    let limit = limits.next().expect("it was asked to");
+    assert_eq!(limit["hard_bytes"], json!(4_u64 << 30));
+    let container = finish(
+        Command::new("docker")
+            .args(["ps", "--quiet", "--no-trunc"])
+            .env("DOCKER_HOST", engine.address()),
+    );
+    let group = limit["control_group"].as_str().unwrap_or_default();
+    assert!(
+        group.ends_with(container.expect(0).trim()),
+        "{limit} {shown}"
+    );
+
+    // Not even an agent that starts meanwhile gives it up.
+    engine.stop();
+    rig.platform.crash_and_restart();
+    engine.begin();
+    let ended = rig.platform.wait_for_end(&lives);
+    let attempts = ended["attempts"].as_array().map(Vec::len);
+    assert_eq!(
+        (&ended["state"], attempts),
+        (&json!("succeeded"), Some(1)),
+        "{ended:#}"
+    );
+    let log = rig.platform.cli(&["logs", &lives]);
+    let ticks = log
+        .expect(0)
+        .lines()
+        .filter(|line| line.starts_with("tick "));
+    assert_eq!(ticks.count(), 60);
+}

@@ -1,0 +1,6 @@
+//! Pipelines, their cache and their schedules.
+
+mod cache;
+mod execution;
+mod retraining;
+mod schedules;

@@ -1,0 +1,11 @@
+//! The life cycle of runs, from admission to outputs.
+
+mod arrays;
+mod checkpoints;
+mod dev;
+pub(crate) mod distributed;
+pub(crate) mod guardrails;
+mod notebook;
+mod outputs;
+mod reruns;
+pub(crate) mod retries;

@@ -1,0 +1,146 @@
+//! The files that a script writes become artifacts, or the summary says what became of them.
+
+use super::checkpoints::{submit, succeeded};
+use crate::access::secrets::set_by_pipe;
+use platform_e2e::Platform;
+use serde_json::Value;
+
+fn artifacts(platform: &Platform, run: &str) -> Vec<String> {
+    let listed = platform.cli(&["artifacts", "list", run, "--json"]).json();
+    let paths = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|file: &Value| file["path"].as_str().unwrap().to_owned());
+    paths.filter(|path| !path.starts_with("logs/")).collect()
+}
+
+const WRITES: &str = r#"
+mkdir -p out .cache env scratch/final
+echo weights > out/model.pt; echo more >> changed.txt; echo odd > 'back\slash'
+head -c 3000000 /dev/zero > big.bin
+touch .cache/x env/pyvenv.cfg scratch/x scratch/final/y
+ln -s "$PLATFORM_SECRETS/HF_TOKEN" link
+echo "token: $(cat link)" > config.yaml
+mkdir ../results; echo up > ../results/score
+exit 3
+"#;
+
+#[test]
+fn every_written_file_is_kept_or_named() {
+    let mut platform = Platform::start();
+    set_by_pipe(&platform, "HF_TOKEN");
+    platform
+        .cli(&["policy", "set", "--outputs-limit", "1M"])
+        .expect(0);
+    let files = [
+        ("train.sh", WRITES),
+        ("changed.txt", "old"),
+        (".gitignore", "out/\n"),
+        (".platformignore", "\u{feff}scratch/\r\n"),
+    ];
+    let folder = platform.code("writes", &files);
+    let run = |platform: &Platform, flags: &[&str], lines: &[&str]| {
+        let ended = platform.cli_in(
+            &folder,
+            &[&["run", "--secret", "HF_TOKEN"], flags, &["train.sh"]].concat(),
+        );
+        for line in lines {
+            assert!(ended.expect(3).contains(line), "{line}: {}", ended.stdout);
+        }
+    };
+    run(
+        &platform,
+        &[],
+        &[
+            "over the limit: big.bin (",
+            "platform artifacts download run-1 --from-node",
+            "may contain a secret: config.yaml",
+            ".platformignore): .cache/, env/, scratch/",
+            "special file): link",
+        ],
+    );
+    assert_eq!(
+        artifacts(&platform, "run-1"),
+        [
+            "_parent/results/score",
+            "back%5Cslash",
+            "changed.txt",
+            "out/model.pt"
+        ]
+    );
+
+    platform.crash_and_restart();
+    platform_e2e::eventually("the node uploads what it holds", || {
+        (platform
+            .cli_in(&folder, &["artifacts", "download", "run-1", "--from-node"])
+            .code
+            == 0)
+            .then_some(())
+    });
+    assert_eq!(
+        std::fs::read(folder.join("run-1/big.bin")).unwrap().len(),
+        3_000_000
+    );
+    assert!(!folder.join("run-1/config.yaml").exists());
+
+    let keep = [
+        "--no-keep",
+        "--keep=big.bin",
+        "--keep=scratch/final",
+        "--keep=config.yaml",
+        "--keep=typo",
+    ];
+    run(
+        &platform,
+        &keep,
+        &[
+            "not kept (--no-keep): ",
+            "out/model.pt",
+            "not found (--keep): typo",
+        ],
+    );
+    assert_eq!(
+        artifacts(&platform, "run-2"),
+        ["big.bin", "scratch/final/y"]
+    );
+}
+
+#[test]
+fn an_output_replaces_neither_a_logged_artifact_nor_an_earlier_output() {
+    let platform = Platform::start();
+    platform
+        .cli(&["policy", "set", "--retry-wait", "1ms"])
+        .expect(0);
+    let script = r#"
+import os, pathlib
+import engineersofai_platform as platform
+attempt = os.environ["PLATFORM_ATTEMPT"]
+pathlib.Path("notes").write_text(attempt)
+assert attempt == "2"
+with platform.training_run() as run:
+    run.log_text("best", "model.txt")
+    pathlib.Path("model.txt").write_text("last")
+"#;
+    let run = submit(&platform, script, "--retries 1");
+    succeeded(&platform, &run);
+    let shown = platform.cli(&["runs", "show", &run]);
+    assert!(
+        shown.expect(0).contains("changed after logging: model.txt"),
+        "{shown:?}"
+    );
+    platform
+        .cli_in(platform.folder(), &["artifacts", "download", &run])
+        .expect(0);
+    for (path, content) in [
+        ("notes", "2"),
+        ("attempt-1/notes", "1"),
+        ("model.txt", "best"),
+        ("attempt-2/model.txt", "last"),
+    ] {
+        assert_eq!(
+            std::fs::read_to_string(platform.folder().join(&run).join(path)).unwrap(),
+            content
+        );
+    }
+}

@@ -1,0 +1,512 @@
+//! From a registered model to a served URL: the path that a data scientist takes, and what happens on it when
+//! replicas die, versions follow each other, and somebody tries to pass a guardrail by.
+
+use crate::tracking::sdk::python;
+use platform_e2e::{Finished, Http, Platform, Reply, eventually};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A model of the standard library alone: which of two flowers, by one line between them. `SHIFT` tells
+/// versions apart.
+const TRAIN: &str = r#"
+import engineersofai_platform as platform
+
+
+@platform.model
+class Border:
+    def __init__(self, border, shift):
+        self.border, self.shift = border, shift
+
+    def predict(self, rows):
+        return [int(row[0] + row[1] > self.border) + self.shift for row in rows]
+
+
+with platform.training_run(name="flowers") as run:
+    run.log_metrics({"accuracy": ACCURACY})
+    usual = [[5.0 + number % 7 / 10, 1.0 + number % 5 / 10] for number in range(200)]
+    run.register_model(Border(7.0, SHIFT), "flowers", example=[[5.1, 1.4], [6.3, 4.7]], reference=usual)
+"#;
+
+/// What trains and registers a version.
+pub fn script(accuracy: &str, shift: u32) -> String {
+    TRAIN
+        .replace("ACCURACY", accuracy)
+        .replace("SHIFT", &shift.to_string())
+}
+
+/// Trains and registers the next version.
+fn train(platform: &Platform, accuracy: &str, shift: u32) {
+    train_script(platform, shift as usize + 1, &script(accuracy, shift));
+}
+
+/// Runs a script that registers this version of `flowers`.
+pub fn train_script(platform: &Platform, version: usize, script: &str) {
+    let folder = platform.code(&format!("flowers-{version}"), &[("train.py", script)]);
+    platform
+        .cli_in(&folder, &["run", "--tag", "team=botany", "train.py"])
+        .expect(0);
+    eventually("the version is registered", || {
+        let reply = platform
+            .http()
+            .send("GET", "/v1/models/flowers", None, b"")
+            .ok()?;
+        let versions = reply.json()["versions"].as_array()?.len();
+        (versions >= version).then_some(())
+    });
+}
+
+pub fn shown(platform: &Platform) -> Value {
+    platform.http().get("/v1/deployments/flowers")
+}
+
+/// The gateway as the local administrator.
+pub fn gateway(platform: &Platform) -> Http {
+    let url = eventually("the gateway has told of itself", || {
+        let shown = shown(platform);
+        let url = shown["url"]
+            .as_str()
+            .or(shown["releases"][0]["url"].as_str());
+        url.map(str::to_owned)
+    });
+    let address = url
+        .strip_prefix("http://")
+        .and_then(|rest| rest.split('/').next());
+    Http {
+        address: address
+            .and_then(|address| address.parse().ok())
+            .unwrap_or_else(|| panic!("{url}")),
+        ..platform.http()
+    }
+}
+
+pub const ROWS: &[u8] = b"[[5.1, 1.4], [6.3, 4.7]]";
+
+fn ask(gateway: &Http, path: &str) -> Reply {
+    gateway
+        .send("POST", path, None, ROWS)
+        .unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+#[test]
+fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_training() {
+    let platform = Platform::start();
+    train(&platform, "0.97", 0);
+    let planned = platform
+        .cli(&["deploy", "flowers", "--production", "--dry-run", "--json"])
+        .json();
+    assert_eq!(planned["releases"][0]["replicas"], 2, "{planned:#}");
+    assert_eq!(
+        platform.http().get("/v1/deployments")["deployments"],
+        json!([])
+    );
+
+    let deployed = platform.cli(&["deploy", "flowers", "--production"]);
+    let text = deployed.expect(0);
+    for words in [
+        "Running validation",
+        "latency p99",
+        "2 of 2 replicas ready",
+        "Deployed at: http://127.0.0.1:",
+    ] {
+        assert!(
+            text.contains(words),
+            "{words:?} is not in: {text}\n{}",
+            deployed.stderr
+        );
+    }
+    let deployment = shown(&platform);
+    assert_eq!(
+        (
+            &deployment["production"],
+            &deployment["releases"][0]["state"]
+        ),
+        (&json!(1), &json!("serving"))
+    );
+    assert_eq!(
+        deployment["releases"][0]["tags"]["team"], "botany",
+        "charged as its training was"
+    );
+
+    let gateway = gateway(&platform);
+    for path in ["/flowers", "/flowers/v1", "/flowers/v1/predict"] {
+        let answer = ask(&gateway, path).expect_ok();
+        assert_eq!(answer["predictions"], json!([0, 1]), "{path}: {answer}");
+    }
+    assert_eq!(
+        ask(&gateway.with_token(None), "/flowers").status,
+        401,
+        "anonymous"
+    );
+    let answer = platform.cli(&["predict", "flowers", "[[9.0, 9.0]]"]);
+    assert!(
+        answer.expect(0).contains("\"predictions\":[1]"),
+        "{answer:?}"
+    );
+    assert_eq!(
+        gateway
+            .send("POST", "/flowers", None, b"[[1.0]]")
+            .unwrap()
+            .status,
+        500
+    );
+    assert_eq!(ask(&gateway, "/roses").status, 404);
+
+    // Its training saw no flower like these.
+    let unusual = json!(vec![[5.3, 4.7]; 250]).to_string();
+    gateway
+        .send("POST", "/flowers", None, unusual.as_bytes())
+        .unwrap()
+        .expect_ok();
+    let column = eventually("a replica has compared what it was asked", || {
+        let drift = platform
+            .cli(&["deployments", "drift", "flowers", "--json"])
+            .json();
+        let columns = drift["columns"].as_array()?.clone();
+        columns.into_iter().find(|column| column["column"] == "1")
+    });
+    assert_eq!(column["verdict"], "moved", "{column:#}");
+    eventually("the deployment says so, and so does the audit", || {
+        let drifted = shown(&platform)["releases"][0]["drifted"].to_string();
+        let audit = platform.cli(&["audit", "list", "--action", "deployment.drift", "--json"]);
+        (drifted.contains('1') && audit.expect(0).contains("flowers")).then_some(())
+    });
+
+    // Replicas are runs like any other: seen, charged to their model, and ended with it.
+    let cost = platform.cli(&["cost", "--by", "model", "--json"]).json();
+    assert!(
+        cost["rows"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|row| row["key"] == "flowers"),
+        "{cost:#}"
+    );
+    let created = platform.cli(&["tokens", "create", "--user", "bob", "--json"]);
+    let created = created.json();
+    let bob = [
+        "--token",
+        created["secret"].as_str().unwrap(),
+        "deployments",
+    ];
+    for change in [
+        &["stop", "flowers", "--yes"][..],
+        &["scale", "flowers", "--replicas", "3"],
+    ] {
+        let refused = platform.cli(&[&bob[..], change].concat());
+        assert_eq!(refused.code, 3, "{refused:?}");
+        for words in ["flowers v1 in production is local's", "ask local"] {
+            assert!(refused.stderr.contains(words), "{refused:?}");
+        }
+    }
+    platform
+        .cli(&["deployments", "stop", "flowers", "--yes"])
+        .expect(0);
+    eventually("nothing of it is left", || {
+        (shown(&platform)["releases"][0]["state"] == "retired").then_some(())
+    });
+    assert_ne!(ask(&gateway, "/flowers").status, 200);
+}
+
+#[test]
+fn a_new_version_takes_over_and_a_replica_dies_without_one_failed_request() {
+    let platform = Platform::start();
+    train(&platform, "0.97", 0);
+    platform
+        .cli(&["deploy", "flowers", "--production"])
+        .expect(0);
+    train(&platform, "0.98", 1);
+    let gateway = gateway(&platform);
+    let over = AtomicBool::new(false);
+    let answered = std::thread::scope(|scope| {
+        let clients: Vec<_> = (0..4)
+            .map(|_| {
+                scope.spawn(|| {
+                    let mut seen = [0_u64; 2];
+                    while !over.load(Ordering::Relaxed) {
+                        let reply = ask(&gateway, "/flowers");
+                        assert_eq!(reply.status, 200, "{}", reply.text());
+                        match reply.json()["version"].as_str() {
+                            Some("1") => seen[0] += 1,
+                            Some("2") => seen[1] += 1,
+                            other => panic!("{other:?}"),
+                        }
+                    }
+                    seen
+                })
+            })
+            .collect();
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            kill_one_replica(&platform);
+            platform
+                .cli(&["deploy", "flowers", "--production"])
+                .expect(0);
+        }));
+        over.store(true, Ordering::Relaxed);
+        let seen: Vec<[u64; 2]> = clients
+            .into_iter()
+            .map(|client| client.join().unwrap())
+            .collect();
+        result.unwrap();
+        seen
+    });
+    let of = |version: usize| answered.iter().map(|seen| seen[version]).sum::<u64>();
+    assert!(of(0) > 0 && of(1) > 0, "{answered:?}");
+    let release = &shown(&platform)["releases"][0];
+    let canary: Vec<i64> = release["steps"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|step| step["canary_percent"].as_i64())
+        .collect();
+    assert_eq!(canary, [10, 50], "{release:#}");
+    platform
+        .cli(&[
+            "deployments",
+            "rollback",
+            "flowers",
+            "--reason",
+            "to see it come back",
+        ])
+        .expect(0);
+    eventually("the first version is back", || {
+        (ask(&gateway, "/flowers").json()["version"] == "1").then_some(())
+    });
+}
+
+#[test]
+fn a_staged_model_sleeps_while_nobody_asks_and_the_first_request_wakes_it() {
+    let platform = Platform::start();
+    let soon = ["policy", "set", "--serving", "staging-sleeps-after=1s"];
+    platform.cli(&soon).expect(0);
+    train(&platform, "0.97", 0);
+    platform.cli(&["deploy", "flowers"]).expect(0);
+    eventually("it sleeps", || {
+        let release = &shown(&platform)["releases"][0];
+        (release["state"] == "staged" && release["runs"] == json!([])).then_some(())
+    });
+    let answer = ask(&gateway(&platform), "/flowers/v1").expect_ok();
+    assert_eq!(answer["predictions"], json!([0, 1]), "{answer}");
+}
+
+/// Kills the process of one replica, as a crash would.
+fn kill_one_replica(platform: &Platform) {
+    let run = shown(platform)["releases"][0]["runs"][0]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    let marker = format!("PLATFORM_RUN_ID={run}\0");
+    let mut killed = 0;
+    for entry in std::fs::read_dir("/proc").unwrap().flatten() {
+        let environment = std::fs::read(entry.path().join("environ")).unwrap_or_default();
+        let Some(process) = entry
+            .file_name()
+            .to_str()
+            .and_then(|name| name.parse().ok())
+        else {
+            continue;
+        };
+        let home = platform.folder().as_os_str().as_encoded_bytes();
+        let holds = |needle: &[u8]| environment.windows(needle.len()).any(|part| part == needle);
+        if holds(marker.as_bytes()) && holds(home) {
+            platform_e2e::platform::signal(process, rustix::process::Signal::KILL);
+            killed += 1;
+        }
+    }
+    assert!(killed > 0, "{run} has no process");
+}
+
+#[test]
+fn a_release_goes_on_where_it_was_when_everything_is_killed() {
+    let mut platform = Platform::start();
+    train(&platform, "0.97", 0);
+    platform
+        .cli(&["deploy", "flowers", "--production", "--detach"])
+        .expect(0);
+    for state in ["validating", "starting"] {
+        eventually(state, || {
+            let now = shown(&platform)["releases"][0]["state"]
+                .as_str()?
+                .to_owned();
+            assert_ne!(now, "failed", "{:#}", shown(&platform));
+            (now == state || now == "serving").then_some(())
+        });
+        platform.crash_and_restart();
+    }
+    eventually("it is served all the same", || {
+        (shown(&platform)["releases"][0]["state"] == "serving").then_some(())
+    });
+    assert_eq!(
+        ask(&gateway(&platform), "/flowers").expect_ok()["predictions"],
+        json!([0, 1])
+    );
+}
+
+const ASK: &str = "
+import json, os
+import engineersofai_platform as platform
+
+deployment = platform.deploy(**json.loads(os.environ['ASKED']))
+print(deployment, deployment.state)
+";
+
+/// Has a script ask for it.
+fn deploy_by_sdk(platform: &Platform, asked: &Value) -> Finished {
+    let folder = platform.code("script", &[("ask.py", ASK)]);
+    python(
+        platform,
+        &folder,
+        "ask.py",
+        &[("ASKED", &asked.to_string())],
+    )
+}
+
+#[test]
+fn high_accuracy_with_recall_zero_does_not_reach_production() {
+    let platform = Platform::start();
+    train(&platform, r#"0.97, "recall": 0.0, "auc": 0.5"#, 0);
+    let rejected = platform.cli(&["deploy", "flowers", "--production"]);
+    rejected.expect(5);
+    assert!(rejected.stderr.contains("(recall 0)"), "{rejected:?}");
+
+    let why = "one of the flowers is rare";
+    let staged = platform.cli(&[
+        "deploy",
+        "flowers",
+        "--override",
+        "metric=auc>=0.8",
+        "--reason",
+        why,
+    ]);
+    staged.expect(0);
+    assert!(staged.stderr.contains("(recall 0)"), "{staged:?}");
+    // The accuracy would meet this threshold.
+    let promoted = platform.cli(&["deployments", "promote", "flowers"]);
+    promoted.expect(5);
+    assert!(promoted.stderr.contains("has auc 0.5"), "{promoted:?}");
+}
+
+#[test]
+fn guardrails_hold_by_flag_by_api_by_sdk_and_by_a_second_token_of_ones_own() {
+    let platform = Platform::start();
+    train(&platform, "0.5", 0);
+    let ask_by_wire = |body: &Value| {
+        let key = body.to_string();
+        let http = platform.http();
+        http.change("POST", "/v1/deployments", &key, body).unwrap()
+    };
+    let why = "this season has fewer flowers to learn from";
+    for (flags, body, code, words) in [
+        (
+            &["--production"][..],
+            json!({"production": true}),
+            5,
+            "has accuracy 0.5, and needs accuracy>=0.75",
+        ),
+        (
+            &["--override", "replicas=21", "--reason", why],
+            json!({"overrides": {"replicas": 21}, "reason": why}),
+            5,
+            "no release may have more than 20",
+        ),
+        (
+            &["--override", "replicas=3"],
+            json!({"overrides": {"replicas": 3}}),
+            5,
+            "wants a reason",
+        ),
+        (
+            &["--override", "replicas=3", "--reason", "please"],
+            json!({"overrides": {"replicas": 3}, "reason": "please"}),
+            5,
+            "reason",
+        ),
+        (
+            &["--tag", "team="],
+            json!({"tags": {"team": ""}}),
+            2,
+            "team",
+        ),
+        (
+            &["--override", "ram=64G"],
+            json!({"overrides": {"ram": "64G"}}),
+            2,
+            "replicas",
+        ),
+        (
+            &["--version", "7"],
+            json!({"version": 7}),
+            4,
+            "has no version 7",
+        ),
+    ] {
+        let finished = platform.cli(&[&["deploy", "flowers"], flags].concat());
+        assert_eq!(finished.code, code, "{finished:?}");
+        assert!(finished.stderr.contains(words), "{words:?}: {finished:?}");
+        let mut body = body;
+        body["model"] = json!("flowers");
+        let reply = ask_by_wire(&body);
+        assert!((400..500).contains(&reply.status), "{body}: {reply:?}");
+        assert!(reply.text().contains(words), "{words:?}: {reply:?}");
+        let by_sdk = deploy_by_sdk(&platform, &body);
+        assert_eq!(by_sdk.code, 1, "{body}: {by_sdk:?}");
+        let is_said = by_sdk.stderr.contains("PlatformError") && by_sdk.stderr.contains(words);
+        assert!(is_said, "{words:?}: {by_sdk:?}");
+    }
+
+    let thin = [
+        "--production",
+        "--override",
+        "metric=accuracy>=0.4",
+        "--override",
+        "replicas=1",
+        "--reason",
+        why,
+    ];
+    let asked = platform.cli(&[&["deploy", "flowers"], &thin[..]].concat());
+    asked.expect(0);
+    assert!(
+        asked
+            .stderr
+            .contains("platform approvals approve flowers/v1"),
+        "{asked:?}"
+    );
+    // Whoever asked may make tokens, and none of them is a second person.
+    let secret = |user: &str| {
+        let role = [
+            "tokens",
+            "create",
+            "--user",
+            user,
+            "--role",
+            "tenant-admin",
+            "--json",
+        ];
+        platform.cli(&role).json()["secret"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    for user in ["root", "bob"] {
+        let token = secret(user);
+        let said = platform.cli(&["approvals", "approve", "flowers/v1", "--token", &token]);
+        assert_eq!(said.code, 5, "{user}: {said:?}");
+        assert!(
+            said.stderr.contains("a second person has to agree"),
+            "{said:?}"
+        );
+    }
+    let listed = platform.cli(&["approvals", "list"]);
+    assert!(listed.expect(0).contains("awaited"), "{listed:?}");
+    assert_eq!(shown(&platform)["releases"][0]["runs"], json!([]));
+    let untried = json!({"model": "flowers", "production": true, "bypass_pipeline": true,
+        "overrides": {"metric": "accuracy>=0.4"}, "reason": why});
+    assert_eq!(ask_by_wire(&untried).status, 409, "the other is not edited");
+    assert_eq!(deploy_by_sdk(&platform, &untried).code, 1);
+    let stop = ["deployments", "stop", "flowers", "--version", "1", "--yes"];
+    platform.cli(&stop).expect(0);
+    let asked = deploy_by_sdk(&platform, &untried);
+    assert_eq!(asked.expect(0), "flowers/v1 awaiting-approval\n");
+    let release = &shown(&platform)["releases"][0];
+    assert_eq!(release["state"], "awaiting-approval", "{release}");
+    assert_eq!(release["runs"], json!([]));
+}

@@ -1,0 +1,179 @@
+//! Models on the nodes of a cluster: gateways reach them through the nodes' agents, and callers notice nothing of
+//! what befalls replicas, nodes, gateways and coordinators.
+
+use super::deployments::{ROWS, script};
+use platform_e2e::platform::signal;
+use platform_e2e::ports::free_address;
+use platform_e2e::{Cluster, Http, Postgres, eventually, finish};
+use rustix::process::Signal;
+use serde_json::Value;
+use std::net::SocketAddr;
+use std::process::Child;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{fs, thread};
+
+const CALLERS: usize = 4;
+
+/// Two gateways, as whoever spreads requests over them knows them: by their health.
+struct Gateways {
+    token: String,
+    addresses: [SocketAddr; 2],
+    processes: [Child; 2],
+}
+
+fn is_healthy(address: SocketAddr) -> bool {
+    let http = Http {
+        address,
+        token: None,
+    };
+    let answer = http.send("GET", "/healthz", None, b"");
+    answer.is_ok_and(|reply| reply.status == 200)
+}
+
+impl Gateways {
+    fn start(cluster: &Cluster) -> Self {
+        let role = [
+            "tokens", "create", "--user", "gateways", "--role", "gateway", "--json",
+        ];
+        let created = cluster.cli(&role).json();
+        let token = created["secret"].as_str().unwrap().to_owned();
+        let addresses = [free_address(), free_address()];
+        let processes = addresses.map(|address| cluster.gateway(address, &token));
+        let gateways = Self {
+            token,
+            addresses,
+            processes,
+        };
+        for address in addresses {
+            eventually("the gateway is healthy", || {
+                is_healthy(address).then_some(())
+            });
+        }
+        gateways
+    }
+
+    fn restart(&mut self, cluster: &Cluster, number: usize) {
+        signal(self.processes[number].id(), Signal::TERM);
+        let ended = self.processes[number].wait().unwrap();
+        assert!(ended.success(), "{ended}");
+        let address = self.addresses[number];
+        self.processes[number] = cluster.gateway(address, &self.token);
+        eventually("it is healthy again", || is_healthy(address).then_some(()));
+    }
+}
+
+/// Asks until it is over, each time whichever gateway is healthy. Every answer must be right.
+fn ask(addresses: [SocketAddr; 2], token: &str, answered: &AtomicU64, is_over: &AtomicBool) {
+    let mut turn = 0;
+    while !is_over.load(Ordering::Relaxed) {
+        turn += 1;
+        let address = addresses[turn % 2];
+        if !is_healthy(address) {
+            continue;
+        }
+        let http = Http {
+            address,
+            token: Some(token.to_owned()),
+        };
+        let reply = http.send("POST", "/flowers", None, ROWS);
+        let reply = reply.unwrap_or_else(|error| panic!("{address}: {error}"));
+        assert_eq!(reply.expect_ok()["predictions"], serde_json::json!([0, 1]));
+        answered.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// The node of each ready replica.
+fn nodes(cluster: &Cluster) -> Option<Vec<String>> {
+    let shown = cluster.cli(&["deployments", "show", "flowers", "--json"]);
+    let shown = (shown.code == 0).then(|| shown.json())?;
+    let runs = shown["releases"][0]["runs"].as_array()?.clone();
+    let node = |run: &Value| {
+        let shown = cluster.cli(&["runs", "show", run.as_str()?, "--json"]);
+        let shown = (shown.code == 0).then(|| shown.json())?;
+        let run = shown.get("run").unwrap_or(&shown);
+        let node = &run["attempts"].as_array()?.last()?["members"][0]["node"];
+        node.as_str().map(str::to_owned)
+    };
+    runs.iter().map(node).collect()
+}
+
+#[test]
+fn no_request_fails_while_a_node_is_drained_agents_and_gateways_restart_and_the_leader_dies() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let mut cluster = Cluster::start_on(3, Some(server.database()));
+    for node in ["node-1", "node-2"] {
+        cluster.join_node(node, "1xA100-80G");
+    }
+    let folder = cluster.folder().join("flowers");
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("train.py"), script("0.97", 0)).unwrap();
+    let administrator = cluster.administrator();
+    let train = ["run", "--tag", "team=botany", "train.py"];
+    finish(administrator.command(&train).current_dir(&folder)).expect(0);
+    eventually("the model is registered", || {
+        (cluster.cli(&["models", "show", "flowers"]).code == 0).then_some(())
+    });
+    let mut gateways = Gateways::start(&cluster);
+    cluster
+        .cli(&["deploy", "flowers", "--production"])
+        .expect(0);
+
+    let (answered, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let (addresses, token) = (gateways.addresses, cluster.token().to_owned());
+    thread::scope(|scope| {
+        let callers: Vec<_> = (0..CALLERS)
+            .map(|_| scope.spawn(|| ask(addresses, &token, &answered, &is_over)))
+            .collect();
+        let befalls = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            let goes_on = |what: &str| {
+                let before = answered.load(Ordering::Relaxed);
+                eventually(&format!("{what}: callers are answered"), || {
+                    let now = answered.load(Ordering::Relaxed);
+                    assert!(!callers.iter().any(|caller| caller.is_finished()), "{what}");
+                    (now >= before + 20).then_some(())
+                });
+                println!(
+                    "{what}: {} answered so far",
+                    answered.load(Ordering::Relaxed)
+                );
+            };
+            goes_on("nothing happens");
+            let mut spread = nodes(&cluster).unwrap();
+            spread.sort();
+            assert_eq!(spread, ["node-1", "node-2"]);
+            cluster.stop_agent(2);
+            goes_on("the agent of one replica is stopped");
+            cluster.restart_agent(2, None);
+            let drained = spread[0].clone();
+            let why = ["--reason", "its fans are replaced", "--yes"];
+            let drain = [&["nodes", "drain", &drained], &why[..]].concat();
+            cluster.cli(&drain).expect(0);
+            eventually("its replicas are elsewhere", || {
+                let nodes = nodes(&cluster)?;
+                (nodes.len() == 2 && !nodes.contains(&drained)).then_some(())
+            });
+            goes_on("a node was drained");
+            cluster.stop_agent(2);
+            cluster.restart_agent(2, None);
+            goes_on("the agent of all replicas was restarted");
+            for number in [0, 1] {
+                gateways.restart(&cluster, number);
+            }
+            goes_on("both gateways were restarted");
+            let leader = cluster.leader();
+            signal(cluster.process(leader).unwrap(), Signal::KILL);
+            eventually("another leads", || {
+                let heir = cluster.status()?["leader"].as_u64()?;
+                (heir != leader).then_some(())
+            });
+            goes_on("the leader was killed");
+        }));
+        is_over.store(true, Ordering::Relaxed);
+        for caller in callers {
+            caller.join().unwrap();
+        }
+        befalls.unwrap();
+    });
+}

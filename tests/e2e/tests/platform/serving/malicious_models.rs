@@ -1,0 +1,123 @@
+//! Models that are made to harm: each is contained to the process that has it, and told of in words.
+
+use super::deployments::{gateway, shown, train_script};
+use platform_e2e::{Http, Platform, Reply, eventually};
+use serde_json::json;
+
+/// `BODY` is the class that is registered, whose instances a line of their own makes.
+const TRAIN: &str = r#"
+import ctypes
+import os
+import time
+
+import engineersofai_platform as platform
+
+
+@platform.model
+class Hostile:
+BODY
+
+with platform.training_run(name="flowers") as run:
+    run.log_metrics({"accuracy": 0.99})
+    run.register_model(Hostile(), "flowers", example=[[1.0]], ready_within_seconds=WITHIN)
+"#;
+
+/// Answers, until somebody sends it a number below nought.
+const CRASHES_ON_ONE_INPUT: &str = "
+    def predict(self, rows):
+        if rows[0][0] < 0:
+            ctypes.string_at(0)
+        return [0 for row in rows]
+";
+
+/// Whoever unpickles it has its process replaced.
+const PICKLE_BOMB: &str = "
+    def predict(self, rows):
+        return rows
+
+    def __reduce__(self):
+        return os.execv, ('/bin/false', ['/bin/false'])
+";
+
+/// Whoever unpickles it waits for ever.
+const NEVER_READY: &str = "
+    def predict(self, rows):
+        return rows
+
+    def __reduce__(self):
+        return time.sleep, (3600,)
+";
+
+/// A few bytes that are ten gigabytes when they are unpickled.
+const ZEROS: &str = "
+    def predict(self, rows):
+        return rows
+
+    def __reduce__(self):
+        return bytes, (10 << 30,)
+";
+
+const LEAKS: &str = "
+    kept = []
+
+    def predict(self, rows):
+        self.kept.append(bytearray(os.urandom(1 << 10) * 512))
+        return [0 for row in rows]
+";
+
+fn ask(gateway: &Http, rows: &[u8]) -> Reply {
+    gateway.send("POST", "/flowers", None, rows).unwrap()
+}
+
+#[test]
+fn a_hostile_model_harms_nobody_but_the_process_that_has_it() {
+    let platform = Platform::start();
+    let script = |body: &str, within: &str| TRAIN.replace("BODY", body).replace("WITHIN", within);
+    train_script(&platform, 1, &script(CRASHES_ON_ONE_INPUT, "None"));
+    platform
+        .cli(&["deploy", "flowers", "--production"])
+        .expect(0);
+    let gateway = gateway(&platform);
+    assert_eq!(
+        ask(&gateway, b"[[1.0]]").expect_ok()["predictions"],
+        json!([0])
+    );
+
+    let crashed = ask(&gateway, b"[[-1.0]]");
+    let told = crashed.json();
+    assert_eq!(crashed.status, 502, "{told}");
+    let message = told["message"].as_str().unwrap();
+    assert!(message.contains("killed by signal 11"), "{message}");
+    let hint = told["hint"].as_str().unwrap();
+    assert!(hint.contains("the request may be the cause"), "{hint}");
+    for _ in 0..20 {
+        ask(&gateway, b"[[1.0]]").expect_ok();
+    }
+    eventually("a new replica has taken its place", || {
+        let routes = shown(&platform)["releases"][0]["ready"].as_u64()?;
+        (routes == 2).then_some(())
+    });
+
+    for (version, body, within, words) in [
+        (2, PICKLE_BOMB, "None", "while it was loaded"),
+        (3, LEAKS, "None", "memory grows with each request"),
+        (4, NEVER_READY, "3", "the time until the model is ready"),
+        (5, ZEROS, "None", "bytes has no method predict"),
+    ] {
+        train_script(&platform, version, &script(body, within));
+        let refused = platform.cli(&["deploy", "flowers", "--production"]);
+        assert_ne!(refused.code, 0, "{refused:?}");
+        assert!(refused.stderr.contains(words), "{refused:?}");
+        let answer = ask(&gateway, b"[[1.0]]").expect_ok();
+        assert_eq!(answer["version"], "1", "{answer}");
+    }
+
+    // Names that lead elsewhere reach no file.
+    for name in ["../flowers", "flowers/../../etc", "..", "flowers%2f..%2f.."] {
+        let refused = platform.cli(&["deploy", name]);
+        assert_ne!(refused.code, 0, "{name}: {refused:?}");
+        let path = format!("/v1/deployments/{name}");
+        let reply = platform.http().send("GET", &path, None, b"").unwrap();
+        assert!((400..500).contains(&reply.status), "{name}: {reply:?}");
+    }
+}

@@ -1,0 +1,8 @@
+//! Model serving, from the registry to a URL.
+
+pub(crate) mod deployments;
+mod frameworks;
+mod gateways;
+mod imports;
+mod malicious_models;
+mod templates;

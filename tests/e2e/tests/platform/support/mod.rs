@@ -1,0 +1,5 @@
+//! Adoption reports, onboarding and notifications.
+
+mod adoption;
+mod notifications;
+mod onboarding;

@@ -1,0 +1,5 @@
+//! Experiment tracking through the SDK and the MLflow API.
+
+mod mlflow;
+pub(crate) mod sdk;
+mod volume;

@@ -1,0 +1,324 @@
+//! Users and operators: they submit, cancel, set quotas, drain and read, at any coordinator, and ask
+//! again with the same key when they are left without an answer.
+
+use crate::network::Party;
+use crate::state::users::{Answer, Call, Request};
+use crate::world::{Happening, World};
+use crate::{Defect, fixtures};
+use coordinator_core::model::{
+    Budget, BudgetPeriod, BudgetScope, Fault, Node, NodeCondition, NodeName, Policy, RunId,
+    TenantName, WorkloadSpec,
+};
+use coordinator_core::state::{Command, Event, QuotaChange, commands};
+
+const PATIENCE_US: u64 = 3_000_000;
+const ASK_AGAIN_US: u64 = 150_000;
+const LARGE_MODEL_CAP_MIB: u64 = 40 * 1024;
+
+/// The rules of a house where everything goes fast, and no model may have a whole device.
+fn policy() -> Command {
+    let mut policy = Policy {
+        minimum_run_ms: 1_000,
+        reservation_after_ms: 5_000,
+        ..Policy::default()
+    };
+    policy.retry.first_wait_ms = 500;
+    policy.retry.longest_wait_ms = 2_000;
+    let cap_mib = LARGE_MODEL_CAP_MIB;
+    policy
+        .gpu_memory_caps_mib
+        .insert("large*".to_owned(), cap_mib);
+    Command::SetPolicy(commands::SetPolicy {
+        policy: Box::new(policy),
+    })
+}
+
+/// A budget of a few device seconds, after which nothing of the tenant's starts.
+fn budget(tenant: TenantName) -> Command {
+    Command::SetBudget(commands::SetBudget {
+        budget: Box::new(Budget {
+            name: format!("{tenant}-trial"),
+            scope: BudgetScope::Tenant(tenant),
+            amount_micro: 10_000,
+            period: BudgetPeriod::Once,
+            warn_at_percent: 80,
+            stop: true,
+            created_us: 0,
+        }),
+    })
+}
+
+/// What gives runs something back that a fault of a node keeps from them.
+fn mended(node: &Node) -> Option<Command> {
+    let name = node.description.name.clone();
+    let known = node.faults.iter().find(|known| known.withholds())?;
+    Some(match &known.fault.device {
+        Some(device) => Command::ReleaseDevice(commands::ReleaseDevice {
+            node: name,
+            device: device.clone(),
+        }),
+        None => Command::NoteFaults(commands::NoteFaults {
+            node: name,
+            faults: Vec::new(),
+        }),
+    })
+}
+
+/// I13: why a run may not be accepted under the policy in force, judged by what the user has written.
+fn inadmissible(command: &Command, policy: &Policy) -> Option<&'static str> {
+    let Command::Submit(commands::Submit { spec, .. }) = command else {
+        return None;
+    };
+    let has_cap = !policy.gpu_memory_caps_mib.is_empty() && spec.model.is_some();
+    if spec.tags.is_empty() {
+        return Some("without its cost tag");
+    }
+    let asked_mib = spec.gpu_memory_mib.unwrap_or(0);
+    (has_cap && asked_mib > LARGE_MODEL_CAP_MIB).then_some("above its model's cap")
+}
+
+impl World {
+    /// Something new is asked for; after the faults only what lets everything end.
+    pub fn users_ask(&mut self) {
+        let (command, next_us) = if self.has_healed {
+            (self.relieve(), 300_000)
+        } else {
+            (self.wish(), self.random.u64(100_000..1_500_000))
+        };
+        self.after(next_us, Happening::Users);
+        match command {
+            Some(command) => self.call(Some(command)),
+            None if !self.has_healed => self.call(None),
+            None => {}
+        }
+    }
+
+    fn call(&mut self, command: Option<Command>) {
+        let member = self.random.usize(0..self.members.len());
+        let must_see = match command {
+            Some(_) => Vec::new(),
+            None => self.judge.told_of().collect(),
+        };
+        let inadmissible = command
+            .as_ref()
+            .and_then(|command| inadmissible(command, self.judge.reference.policy()));
+        self.calls.push(Call {
+            command,
+            must_see,
+            attempt: 0,
+            member,
+            is_over: false,
+            inadmissible,
+        });
+        self.try_call(self.calls.len() - 1);
+    }
+
+    /// What somebody wants now; `None`: to read.
+    fn wish(&mut self) -> Option<Command> {
+        let node = self.random.usize(0..self.machines.len());
+        let node = self.machines[node].name();
+        let tenants = ["default", "nlp", "vision"];
+        let tenant = tenants[self.random.usize(0..tenants.len())];
+        match self.calls.len() {
+            0 | 1 => {
+                return Some(Command::CreateTenant(commands::CreateTenant {
+                    tenant: fixtures::tenant_name(tenants[1 + self.calls.len()]),
+                    parent: None,
+                    weight: None,
+                }));
+            }
+            2 => return Some(policy()),
+            _ => {}
+        }
+        match self.random.u8(0..100) {
+            0..68 => Some(self.submit(fixtures::tenant_name(tenant))),
+            68..70 => Some(self.faults_of(node)),
+            70..78 => {
+                let runs: Vec<RunId> = self.judge.reference.live().iter().copied().collect();
+                let run = *runs.get(self.random.usize(0..runs.len().max(1)))?;
+                Some(Command::Cancel(commands::Cancel { run, reason: None }))
+            }
+            78..84 => {
+                let gpus = self.random.u64(0..8);
+                let limit = self.random.bool().then_some(gpus + 4);
+                Some(Command::SetQuota(fixtures::quota(
+                    tenant, gpus, limit, None,
+                )))
+            }
+            84..87 => Some(Command::Drain(commands::Drain {
+                node,
+                reason: "new fans".to_owned(),
+                grace_ms: 500,
+            })),
+            87..92 => Some(Command::Uncordon(commands::Uncordon { node })),
+            92..94 => Some(budget(fixtures::tenant_name(tenant))),
+            _ => None,
+        }
+    }
+
+    /// What an agent tells of its node: something for good, something for a while, or nothing any more.
+    fn faults_of(&mut self, node: NodeName) -> Command {
+        let names = ["xid-143", "off-platform", "disk-full"];
+        let name = names[self.random.usize(0..names.len())];
+        let index = self.random.u32(0..4);
+        let fault = Fault {
+            device: (name != "disk-full").then(|| fixtures::device(node.as_str(), index)),
+            name: name.to_owned(),
+            words: "the simulator says so".to_owned(),
+            since_us: self.now_us,
+            needs_reset: name == "xid-143",
+        };
+        let faults: Vec<Fault> = self.random.bool().then_some(fault).into_iter().collect();
+        if !faults.is_empty() {
+            *self.faults.entry("devices and nodes unfit").or_default() += 1;
+        }
+        Command::NoteFaults(commands::NoteFaults { node, faults })
+    }
+
+    fn submit(&mut self, tenant: TenantName) -> Command {
+        let spec = match self.random.u8(0..10) {
+            0..5 => fixtures::gpus(1),
+            5..7 => fixtures::share(500),
+            7..9 => fixtures::gpus(self.random.u32(2..=4)),
+            _ => fixtures::gang(2),
+        };
+        let mut spec = WorkloadSpec {
+            retries: self.random.u32(0..2),
+            priority: self.random.i32(-1..2),
+            preemptible: self.random.u8(0..6) > 0,
+            ..spec
+        };
+        match self.random.u8(0..40) {
+            0 | 1 => spec.tags.clear(),
+            2 | 3 => {
+                spec.model = Some("large-7b".to_owned());
+                spec.gpu_memory_mib = Some(self.random.u64(1..80) * 1024);
+            }
+            _ => {}
+        }
+        let Command::Submit(commands::Submit { user, .. }) = fixtures::submit(fixtures::spec())
+        else {
+            unreachable!("a submit is a submit");
+        };
+        Command::Submit(commands::Submit {
+            spec: Box::new(spec),
+            tenant,
+            user,
+            role: None,
+        })
+    }
+
+    /// What keeps runs from ever starting is taken back, one thing after another: nodes withdrawn,
+    /// quotas and budgets.
+    fn relieve(&self) -> Option<Command> {
+        let state = &self.judge.reference;
+        let mut nodes = state.nodes().values();
+        let withdrawn = nodes.find(|node| {
+            matches!(
+                node.condition,
+                NodeCondition::Cordoned { .. } | NodeCondition::Draining { .. }
+            )
+        });
+        if let Some(node) = withdrawn {
+            let node = node.description.name.clone();
+            return Some(Command::Uncordon(commands::Uncordon { node }));
+        }
+        if let Some(command) = state.nodes().values().find_map(mended) {
+            return Some(command);
+        }
+        if let Some(account) = state.budgets().next() {
+            let name = account.budget.name.clone();
+            return Some(Command::RemoveBudget(commands::RemoveBudget { name }));
+        }
+        let pool = fixtures::pool_name("default");
+        let mut tenants = state.tenants().values();
+        let tenant = tenants.find(|tenant| tenant.line((&pool).into()).is_some())?;
+        Some(Command::SetQuota(QuotaChange {
+            gpu_milli: None,
+            ..fixtures::quota(tenant.name.as_str(), 0, None, None)
+        }))
+    }
+
+    fn try_call(&mut self, call: usize) {
+        let wish = &mut self.calls[call];
+        wish.attempt += 1;
+        let (attempt, member) = (wish.attempt, wish.member);
+        let key = match self.planted {
+            Some(Defect::NewKeyForRetry) => format!("call-{call}-{attempt}"),
+            _ => format!("call-{call}"),
+        };
+        let request = Request {
+            command: wish.command.clone().map(Box::new),
+            key,
+            attempt,
+            must_see: wish.must_see.clone(),
+        };
+        self.after(PATIENCE_US, Happening::Impatience { call, attempt });
+        if let Some(way_us) = self.way_us(Party::Users, Party::Member(member)) {
+            self.after(
+                way_us,
+                Happening::Call {
+                    member,
+                    call,
+                    request,
+                },
+            );
+        }
+    }
+
+    pub fn user_is_answered(&mut self, call: usize, attempt: u32, answer: Answer) {
+        let members = self.members.len();
+        let wish = &mut self.calls[call];
+        // Also a late answer to an earlier try is an answer.
+        if wish.is_over {
+            return;
+        }
+        match answer {
+            Answer::Done(events) => {
+                wish.is_over = true;
+                let run = events.iter().find_map(|event| match event {
+                    Event::RunQueued { run, .. } | Event::RunHeld { run, .. } => Some(*run),
+                    _ => None,
+                });
+                if let (Some(run), Some(reason)) = (run, wish.inadmissible) {
+                    let seen = format!("{run} was accepted {reason}");
+                    return self.judge.blame(self.now_us, "I13", seen);
+                }
+                if let Some(run) = run.filter(|_| wish.is_submit()) {
+                    let name = format!("call-{call}");
+                    self.judge.told(self.now_us, &name, run);
+                }
+            }
+            Answer::NotDone { leader } if attempt == wish.attempt => {
+                let leader = leader.and_then(|id| self.position(id));
+                let wish = &mut self.calls[call];
+                wish.member = match leader {
+                    Some(leader) if self.random.u8(0..4) > 0 => leader,
+                    _ => (wish.member + 1) % members,
+                };
+                let next = wish.attempt;
+                // The same patience, cut short.
+                self.after(
+                    ASK_AGAIN_US,
+                    Happening::Impatience {
+                        call,
+                        attempt: next,
+                    },
+                );
+            }
+            Answer::NotDone { .. } | Answer::Unknown => {}
+        }
+    }
+
+    pub fn user_is_impatient(&mut self, call: usize, attempt: u32) {
+        let members = self.members.len();
+        let wish = &mut self.calls[call];
+        if wish.is_over || wish.attempt != attempt {
+            return;
+        }
+        if self.now_us.is_multiple_of(2) {
+            wish.member = (wish.member + 1) % members;
+        }
+        self.try_call(call);
+    }
+}

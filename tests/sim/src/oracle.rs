@@ -1,0 +1,313 @@
+//! What must always hold, judged from outside: by a reference state that applies the agreed log once,
+//! by the processes that live on the nodes, and by what users were told.
+//!
+//! What is cheap is judged after every command. What reads the whole state (its digest, and every
+//! invariant of [`State::violations`]) is judged at every [`LOOK_CLOSELY_EVERY`]th log index and at the
+//! end: what is wrong there stays wrong.
+
+use crate::guardrails::Guardrails;
+use crate::ledger::Books;
+use agent_core::{GrantedDevice, Key};
+use coordinator_core::model::{MemberPhase, RunId, TenantName};
+use coordinator_core::scheduler::explain;
+use coordinator_core::state::{Command, Entry as Agreed, Event, State};
+use coordinator_replica::{AppliedEntry, decode_entry};
+use raft::eraftpb::{Entry, EntryType};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Members apply a few commands at once, so that most of them stop at one of these now and then.
+const LOOK_CLOSELY_EVERY: u64 = 16;
+
+/// An invariant that did not hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// When, in microseconds of the simulation.
+    pub at_us: u64,
+    /// `I1` …
+    pub invariant: &'static str,
+    /// What was seen.
+    pub seen: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.at_us as f64 / 1e6;
+        write!(
+            formatter,
+            "{} at {seconds:.3} s: {}",
+            self.invariant, self.seen
+        )
+    }
+}
+
+/// Judges one simulation.
+#[derive(Default)]
+pub struct Judge {
+    /// The first violation.
+    pub violation: Option<Violation>,
+    /// The state after every entry that any member has applied.
+    pub reference: State,
+    /// What came of each command.
+    pub history: BTreeMap<u64, Vec<Event>>,
+    /// Up to where the log has been applied to it.
+    followed: u64,
+    /// Its digest at some log indexes.
+    digests: BTreeMap<u64, [u8; 32]>,
+    guardrails: Guardrails,
+    /// Thousandths of devices times microseconds that were held, by tenant, up to `counted_us`; and
+    /// what is held now.
+    held: BTreeMap<TenantName, u128>,
+    holding_milli: BTreeMap<TenantName, u64>,
+    counted_us: u64,
+    /// Live processes, each with its node and what it was given there.
+    live: BTreeMap<Key, (usize, Vec<GrantedDevice>)>,
+    /// What was done for users, by call.
+    given: BTreeMap<String, RunId>,
+    /// What users were told, by the key that they asked with.
+    acknowledged: BTreeMap<String, RunId>,
+    keys: BTreeMap<RunId, String>,
+}
+
+impl Judge {
+    /// Begins where founding members begin.
+    pub fn new(first_index: u64) -> Self {
+        Self {
+            followed: first_index,
+            ..Self::default()
+        }
+    }
+
+    /// Keeps the first violation.
+    pub fn blame(&mut self, at_us: u64, invariant: &'static str, seen: impl Into<String>) {
+        self.violation.get_or_insert_with(|| Violation {
+            at_us,
+            invariant,
+            seen: seen.into(),
+        });
+    }
+
+    /// A member has applied the log up to `index`: whatever of it is new is applied to the reference.
+    pub fn follow<'a>(&mut self, at_us: u64, index: u64, entry: impl Fn(u64) -> Option<&'a Entry>) {
+        while self.followed < index {
+            let next = self.followed + 1;
+            let Some(agreed) = entry(next) else {
+                return self.blame(at_us, "I5", format!("entry {next} is applied and not kept"));
+            };
+            self.followed = next;
+            if agreed.get_entry_type() != EntryType::EntryNormal || agreed.data.is_empty() {
+                continue;
+            }
+            let agreed = match decode_entry(&agreed.data) {
+                Ok(agreed) => agreed,
+                Err(error) => return self.blame(at_us, "I11", error.to_string()),
+            };
+            let events = self.reference.apply(next, &agreed);
+            if let Some((invariant, seen)) =
+                self.guardrails.check(&self.reference, &agreed, &events)
+            {
+                self.blame(at_us, invariant, seen);
+            }
+            self.check_asked_once(at_us, &agreed, &events);
+            self.history.insert(next, events);
+            self.check_freed(at_us, &agreed.command);
+            self.count();
+            if next.is_multiple_of(LOOK_CLOSELY_EVERY) {
+                self.look_closely(at_us);
+            }
+        }
+    }
+
+    fn look_closely(&mut self, at_us: u64) {
+        let digest = self.reference.digest();
+        self.digests.insert(self.reference.index(), digest);
+        for violation in self.reference.violations() {
+            self.blame(at_us, violation.invariant, violation.seen);
+        }
+    }
+
+    /// I11: equal commands have equal results on every member, and at an equal index there is an equal
+    /// state.
+    pub fn compare(&mut self, at_us: u64, member: u64, state: &State, applied: &[AppliedEntry]) {
+        let index = state.index();
+        let differs = applied.iter().find(|applied| {
+            let events = self.history.get(&applied.index);
+            events.is_some_and(|events| *events != applied.events)
+        });
+        if let Some(applied) = differs {
+            let seen = format!(
+                "member {member} makes {:?} of log index {}, another {:?}",
+                applied.events, applied.index, self.history[&applied.index]
+            );
+            self.blame(at_us, "I11", seen);
+        }
+        let agreed = self.digests.get(&index);
+        if agreed.is_some_and(|digest| *digest != state.digest()) {
+            let seen = format!("member {member} has another state at log index {index}");
+            self.blame(at_us, "I11", seen);
+        }
+    }
+
+    /// Adds what was held since the command before, then reads what is held now.
+    fn count(&mut self) {
+        let now_us = self.reference.time_us();
+        let passed_us = now_us - self.counted_us;
+        for (tenant, milli) in &self.holding_milli {
+            *self.held.entry(tenant.clone()).or_default() +=
+                u128::from(*milli) * u128::from(passed_us);
+        }
+        self.counted_us = now_us;
+        self.holding_milli.clear();
+        for run in self.reference.active_runs() {
+            *self.holding_milli.entry(run.tenant.clone()).or_default() += run.held_milli();
+        }
+    }
+
+    /// I5: what is asked for twice is done once. Keys begin with the number of their call.
+    fn check_asked_once(&mut self, at_us: u64, agreed: &Agreed, events: &[Event]) {
+        let key = agreed.idempotency_key.as_deref().unwrap_or_default();
+        let call: Vec<&str> = key.split('-').take(2).collect();
+        for event in events {
+            if let Event::RunQueued { run, .. } = event
+                && let Command::Submit(_) = agreed.command
+            {
+                let before = self.given.insert(call.join("-"), *run);
+                if let Some(before) = before.filter(|before| before != run) {
+                    let seen = format!("{key} gives {run}, and has given {before} before");
+                    self.blame(at_us, "I5", seen);
+                }
+            }
+        }
+    }
+
+    /// I2: nothing is free on which a process lives. I4, if it was a report that freed it: no agent says
+    /// so of a process that lives, so the report spoke of another epoch.
+    fn check_freed(&mut self, at_us: u64, command: &Command) {
+        let freed = self.live.keys().find(|key| self.is_free(**key)).copied();
+        let Some(key) = freed else { return };
+        let invariant = match command {
+            Command::Report(_) => "I4",
+            _ => "I2",
+        };
+        let seen = format!("{} has freed what {key} runs on", command.action());
+        self.blame(at_us, invariant, seen);
+    }
+
+    fn is_free(&self, key: Key) -> bool {
+        self.reference
+            .runs()
+            .get(&RunId(key.run))
+            .and_then(|run| run.attempt(key.attempt)?.members.get(key.member as usize))
+            .is_some_and(|member| member.phase == MemberPhase::Ended)
+    }
+
+    /// A process begins on some node, with these devices (I1, I2, I3).
+    pub fn begins(&mut self, at_us: u64, key: Key, node: usize, devices: Vec<GrantedDevice>) {
+        let mut others = self.live.keys().filter(|other| other.run == key.run);
+        if let Some(other) = others.find(|other| **other == key || other.attempt != key.attempt) {
+            let seen = format!("{key} begins while {other} lives");
+            self.blame(at_us, "I3", seen);
+        }
+        if self.is_free(key) {
+            self.blame(at_us, "I2", format!("{key} begins where all is free"));
+        }
+        self.live.insert(key, (node, devices.clone()));
+        for device in devices {
+            let here = self.live.values().filter(|(other, _)| *other == node);
+            let shares_milli: u32 = here
+                .flat_map(|(_, devices)| devices)
+                .filter(|other| other.index == device.index)
+                .map(|other| other.share_milli)
+                .sum();
+            if shares_milli > 1000 {
+                let seen = format!(
+                    "{shares_milli} thousandths of GPU {} of node {node} are in use since {key} begins",
+                    device.index
+                );
+                self.blame(at_us, "I1", seen);
+            }
+        }
+    }
+
+    /// A process is gone.
+    pub fn ends(&mut self, key: Key) {
+        self.live.remove(&key);
+    }
+
+    /// A user was told that this key has given this run (I5).
+    pub fn told(&mut self, at_us: u64, submit: &str, run: RunId) {
+        let before = self.acknowledged.insert(submit.to_owned(), run);
+        if let Some(before) = before.filter(|before| *before != run) {
+            let seen = format!("{submit} has given {before} and {run}");
+            self.blame(at_us, "I5", seen);
+        }
+        let before = self.keys.insert(run, submit.to_owned());
+        if let Some(before) = before.filter(|before| before != submit) {
+            let seen = format!("{run} was given to {before} and {submit}");
+            self.blame(at_us, "I5", seen);
+        }
+    }
+
+    /// Runs that users were told of so far.
+    pub fn told_of(&self) -> impl Iterator<Item = RunId> + '_ {
+        self.acknowledged.values().copied()
+    }
+
+    /// Why a run has not ended, for whoever looks into it.
+    pub fn why_alive(&self, run: RunId) -> String {
+        let Some(alive) = self.reference.runs().get(&run) else {
+            return format!("{run} is not known");
+        };
+        let waiting = explain(&self.reference, alive);
+        let attempt = alive.last_attempt();
+        format!(
+            "{run} has not ended: {}; {:?}; its last attempt: {attempt:?}",
+            waiting.summary, waiting.reasons
+        )
+    }
+
+    /// After faults have healed and everything has ended: nothing was lost, doubled or miscounted, and
+    /// every member has the same.
+    pub fn close(
+        &mut self,
+        at_us: u64,
+        books: &Books,
+        members: impl Iterator<Item = impl std::ops::Deref<Target = State>>,
+    ) {
+        self.look_closely(at_us);
+        for (member, state) in (1..).zip(members) {
+            self.compare(at_us, member, &state, &[]);
+        }
+        let lost = self
+            .told_of()
+            .find(|run| !self.reference.runs().contains_key(run));
+        if let Some(run) = lost {
+            let seen = format!("{run} was acknowledged and is not there");
+            self.blame(at_us, "I5", seen);
+        }
+        if let Some((invariant, seen)) = &books.wrong {
+            self.blame(at_us, invariant, seen.clone());
+        }
+        let mut charged = books.charged.clone();
+        charged.retain(|_, amount| *amount > 0);
+        let mut held = self.held.clone();
+        // What a run held after its end, until that was known, is charged to nobody.
+        for run in self.reference.runs().values() {
+            for member in run.attempts.iter().flat_map(|attempt| &attempt.members) {
+                if let (Some(known_us), Some(released_us)) = (member.known_us, member.released_us) {
+                    let shares = member
+                        .devices
+                        .iter()
+                        .map(|grant| u128::from(grant.share_milli));
+                    let unowed = shares.sum::<u128>() * u128::from(known_us - released_us);
+                    let amount = held.entry(run.tenant.clone()).or_default();
+                    *amount = amount.saturating_sub(unowed);
+                }
+            }
+        }
+        held.retain(|_, amount| *amount > 0);
+        if charged != held {
+            self.blame(at_us, "I7", format!("charged {charged:?}, held {held:?}"));
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! The files that users have uploaded.
+
+use coordinator_replica::files::FileId;
+use fastrand::Rng;
+use std::collections::BTreeSet;
+
+/// What users know of their files.
+pub struct Files {
+    /// Its own generator, so that file traffic does not change the other events of a seed.
+    pub random: Rng,
+    pub next_step_us: u64,
+    pub replaces_coordinators: bool,
+    pub acknowledged: BTreeSet<FileId>,
+}
+
+impl Files {
+    pub fn new(seed: u64) -> Self {
+        Self {
+            random: Rng::with_seed(!seed),
+            next_step_us: 0,
+            replaces_coordinators: seed.is_multiple_of(3),
+            acknowledged: BTreeSet::new(),
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The data and events of each actor. `World` owns them, and `actors` changes them.
+
+pub mod coordinators;
+pub mod faults;
+pub mod files;
+pub mod nodes;
+pub mod users;
+pub mod watchers;
