@@ -1,6 +1,7 @@
 //! What benches feed the state with: the smallest run, and nodes of eight GPUs.
 
-use coordinator_core::model::{NodeDescription, WorkloadSpec};
+use coordinator_admission::NodeDescription;
+use coordinator_admission::workload::WorkloadSpec;
 use serde_json::json;
 
 /// GPUs of each node.

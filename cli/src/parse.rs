@@ -6,9 +6,9 @@ pub mod serving;
 
 use crate::detect::Framework;
 use crate::failure::Failure;
-use coordinator_core::model::Zone;
 use platform_proto::http::{DisconnectSpec, Warning, WarningSignal};
 use platform_proto::images::ImageName;
+use platform_spec::Zone;
 use std::time::Duration;
 
 /// Units of memory and files. Powers of two throughout: a "20G" GPU share means what `nvidia-smi`

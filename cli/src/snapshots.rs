@@ -7,6 +7,7 @@ use crate::output::plan::{self, Upload};
 use crate::output::{Paint, views};
 use clap::Parser;
 use platform_proto::http::*;
+use platform_spec::Zone;
 use values::*;
 
 pub mod values;
@@ -248,7 +249,7 @@ fn tables_of_the_platform() {
         "quotas_list",
         views::quotas(&[quota(), without_line], PLAIN)
     );
-    let utc = &coordinator_core::model::Zone::default();
+    let utc = &Zone::default();
     insta::assert_snapshot!(
         "budgets",
         views::budgets(&[budget(), tag_budget()], utc, PLAIN)

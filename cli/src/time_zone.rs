@@ -3,8 +3,8 @@
 use crate::client::{Client, with_query};
 use crate::failure::{Failure, exit};
 use crate::parse;
-use coordinator_core::model::Zone;
 use platform_proto::http::TimeZoneView;
+use platform_spec::Zone;
 
 /// The time zone of the policy, with the server's offsets: this machine's database may be older.
 pub async fn of_platform(client: &Client) -> Result<Zone, Failure> {

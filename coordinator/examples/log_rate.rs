@@ -3,9 +3,9 @@
 //! must be on the disk to measure.
 
 use coordinator::driver::{DriverConfig, start};
-use coordinator_core::model::TenantName;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use platform_spec::TenantName;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

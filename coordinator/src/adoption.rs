@@ -4,16 +4,19 @@
 mod tests;
 
 use crate::support::requests;
-use coordinator_core::model::{
-    Account, CHECK_MODULE, HOUR_US, NoteKind, Person, PersonDetails, Role, Run, RunId, Stay,
-    UserName, WHOLE_DEVICE_MILLI, cost_micro, gpu_milli_us,
-};
-use coordinator_core::state::{State, run_ledger_rows};
+use coordinator_admission::policy::Role;
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::people::{NoteKind, Person, PersonDetails, Stay};
+use coordinator_core::runs::Run;
+use coordinator_core::schedules::CHECK_MODULE;
+use coordinator_core::sso::Account;
+use coordinator_core::state::State;
 use coordinator_reports::adoption::{
     Action, Activity, CostAvoided, Engineer, Experiment, Facts, Noted, Period, facts_since_us,
     stretches,
 };
 use coordinator_tracking::{Tracking, TrackingError};
+use platform_spec::{HOUR_US, RunId, UserName, WHOLE_DEVICE_MILLI, cost_micro, gpu_milli_us};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

@@ -3,8 +3,9 @@
 
 use crate::member::{Member, MemberError, check_unused};
 use crate::storage::{Beginning, RealDisk, Store, StoreError, load_snapshot, save_first_snapshot};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, Event, State};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, Entry};
+use coordinator_core::state::{Event, State};
 use coordinator_replica::{Restored, decode_entry};
 use raft::eraftpb::{EntryType, SnapshotMetadata};
 use serde::Serialize;

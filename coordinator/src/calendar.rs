@@ -1,11 +1,11 @@
 //! The platform's one time zone, between the time zone database and the table of offsets that the log carries.
 
-use coordinator_core::model::{Date, Zone};
-use coordinator_core::policy::Refusal;
+use coordinator_admission::Refusal;
 use coordinator_core::state::State;
 pub use coordinator_finance::parse_month;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use platform_spec::{Date, Zone};
 
 /// The years whose changes of offset the log carries. Before and after them the nearest offset applies.
 const YEARS: [u64; 2] = [2020, 2100];
@@ -97,7 +97,7 @@ fn tzif(zone: &Zone) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::model::DAY_US;
+    use platform_spec::DAY_US;
 
     #[test]
     fn the_table_has_the_days_of_the_database() {

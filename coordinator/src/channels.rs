@@ -2,11 +2,12 @@
 
 use crate::seal::Seal;
 use crate::secrets::NoRandomness;
-use coordinator_core::model::{Channel, ChannelMessage, TenantName};
+use coordinator_core::notifications::{Channel, ChannelMessage};
 use coordinator_core::state::State;
 use coordinator_delivery::{
     AllowedNetworks, DeliveryError, Destination, MailServer, Message, Notice, Settings,
 };
+use platform_spec::TenantName;
 
 /// The labels of this file contain a `/`, which no name of a tenant's secret can. So no run can ask for these values.
 const PASSWORD_LABEL: &str = "notifications/mail-password";

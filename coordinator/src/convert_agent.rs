@@ -1,12 +1,16 @@
 //! Between the core's types and the agent protocol. Nothing else in the coordinator knows both.
 
-use coordinator_core::model::{
-    CHECKPOINTS_LEVEL, DeviceDescription, DeviceId, DeviceWiring, EndKind, Epoch, Fault,
-    InvalidName, MemberEnd, MemberKey, MemberPhase, NodeDescription, NodeName, OnDisconnect,
-    Parameter, PoolName, Run, RunId, ServingPart, StopReason, outputs,
-};
-use coordinator_core::state::{MemberReport, State};
+use coordinator_admission::policy::Fault;
+use coordinator_admission::workload::{OnDisconnect, Parameter, ServingPart};
+use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
+use coordinator_core::commands::MemberReport;
+use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase, Run, StopReason};
+use coordinator_core::state::State;
 use platform_proto::agent as proto;
+use platform_spec::runs::outputs;
+use platform_spec::{
+    CHECKPOINTS_LEVEL, DeviceId, Epoch, InvalidName, MemberKey, NodeName, PoolName, RunId,
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;

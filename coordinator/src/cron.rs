@@ -1,12 +1,13 @@
 //! The times of a schedule in its time zone. The rules of zones change with releases, so only the leader reads them, and
 //! the log has the resulting times.
 
-use coordinator_core::model::{MOST_DUE, Triggers};
-use coordinator_core::policy::Refusal;
+use coordinator_admission::Refusal;
+use coordinator_core::schedules::MOST_DUE;
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use platform_spec::Triggers;
 
 /// A time that is seen later than this was missed. A change of leader takes less.
 const PUNCTUAL_US: u64 = 10_000_000;
@@ -112,7 +113,7 @@ fn micros(at: &jiff::ZonedDateTime) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::model::{CronTrigger, Missed, Overlap};
+    use platform_spec::{CronTrigger, Missed, Overlap};
 
     fn calendar(expression: &str, zone: &str) -> Result<Calendar, Refusal> {
         Calendar::of(&Triggers {

@@ -50,7 +50,7 @@ use crate::peers::{PeerMessages, Peers};
 use crate::run_tokens::RunTokens;
 use crate::seal::Seal;
 pub use api::{LARGEST_BLOB_BYTES, http_reference};
-use coordinator_core::model::Role;
+use coordinator_admission::policy::Role;
 use coordinator_replica::ReplicaConfig;
 use coordinator_tracking::{BlobStore, DiskReserve, Tracking};
 pub use coordinator_tracking::{Database, check_dump, check_path};

@@ -6,9 +6,9 @@
 use crate::driver::DriverHandle;
 use crate::storage::Beginning;
 use crate::{CoordinatorError, secrets};
-use coordinator_core::model::FEATURE_LEVEL;
 use http::Method;
 use platform_proto::http::{ClusterView, CoordinatorAnnouncement, JoinAnswer};
+use platform_spec::FEATURE_LEVEL;
 use platform_transport::{
     Authority, CallError, Certificate, Connector, Identity, JoinToken, LIFETIME, Party, Request,
     Subject, TransportError, call, client_config, connector, join,

@@ -1,10 +1,10 @@
 //! Has the log number the versions of models: see `coordinator_core`'s `state/models`.
 
 use crate::driver::DriverHandle;
-use coordinator_core::model::{ModelName, RESULTS_LEVEL, TenantName, UserName, user_actor};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::Event;
 use coordinator_tracking::{Numbering, Registration, TrackingError};
+use platform_spec::{InvalidName, ModelName, RESULTS_LEVEL, TenantName, UserName, user_actor};
 use std::sync::Arc;
 
 /// By this coordinator's log.
@@ -27,8 +27,7 @@ async fn number(
         last_known,
         key,
     } = registration;
-    let invalid =
-        |error: coordinator_core::model::InvalidName| TrackingError::Invalid(error.to_string());
+    let invalid = |error: InvalidName| TrackingError::Invalid(error.to_string());
     let tenant = TenantName::new(&author.tenant).map_err(invalid)?;
     let actor = user_actor(&UserName::new(&author.user).map_err(invalid)?, &tenant);
     let command = Command::NumberModel(commands::NumberModel {

@@ -7,7 +7,7 @@
 use crate::CoordinatorError;
 use crate::member::Member;
 use crate::secrets::{self, NoRandomness};
-use coordinator_core::model::TenantName;
+use platform_spec::TenantName;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use std::io::ErrorKind;
 use std::path::Path;

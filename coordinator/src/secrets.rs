@@ -2,9 +2,12 @@
 
 use crate::driver::DriverHandle;
 use crate::{CoordinatorError, now_us};
-use coordinator_core::model::{LEADER, Role, TenantName, Token, UserName};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, State};
+use coordinator_admission::policy::Role;
+use coordinator_core::access::Token;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::{Event, State};
+use platform_spec::{LEADER, TenantName, UserName};
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;

@@ -3,14 +3,14 @@
 //! agents reconnect.
 
 use crate::run_tokens::RunTokens;
-use coordinator_core::model::{
-    AgentIdentity, DeviceId, FEATURE_LEVEL, LaunchOptions, MemberKey, NodeName,
-    PACKAGE_INDEXES_LEVEL,
-};
-use coordinator_core::scheduler::Reading;
+use coordinator_core::nodes::AgentIdentity;
+use coordinator_scheduler::monitors::idle::Reading;
 use platform_proto::agent::{
     CoordinatorMessage, Desired, DeviceSample, LeaseRenewed, LogCancel, LogChunk, LogRequest,
     MemberActivity, coordinator_message,
+};
+use platform_spec::{
+    DeviceId, FEATURE_LEVEL, LaunchOptions, MemberKey, NodeName, PACKAGE_INDEXES_LEVEL,
 };
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -558,8 +558,8 @@ fn refuse_what_is_not_read(desired: &mut Desired, level: u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::model::RunId;
     use platform_proto::agent::{Assignment, Workload};
+    use platform_spec::RunId;
 
     fn key(run: u64) -> MemberKey {
         MemberKey {

@@ -2,11 +2,12 @@
 
 use crate::seal::Seal;
 use crate::secrets::NoRandomness;
-use coordinator_core::model::{Profile, SignOnSettings, TenantName};
-use coordinator_core::policy::Refusal;
+use coordinator_admission::Refusal;
+use coordinator_core::sso::{Profile, SignOnSettings};
 use coordinator_core::state::State;
 use coordinator_sign_on::{Person, Provider, Registration};
 use platform_proto::http::SIGN_ON_CALLBACK;
+use platform_spec::TenantName;
 
 /// What a sealed value is. It opens only as the same thing, and only for the same issuer and client id, so that a change
 /// of the settings cannot send a secret to another provider.

@@ -1,9 +1,9 @@
 //! When each token was last used. Requests note it in memory; the log gets it about once an hour for each token.
 
 use crate::driver::DriverHandle;
-use coordinator_core::model::{LEADER, PEOPLE_LEVEL};
-use coordinator_core::state::commands::NoteTokenUses;
-use coordinator_core::state::{Command, State};
+use coordinator_core::commands::{Command, NoteTokenUses};
+use coordinator_core::state::State;
+use platform_spec::{LEADER, PEOPLE_LEVEL};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! What gateways have told of the traffic lately. Nothing here is replicated: a new leader begins anew, and a
 //! release on trial waits for as many requests again.
 
-use coordinator_core::model::ModelName;
-use coordinator_core::policy::canary::Answered;
+use coordinator_scheduler::monitors::canary::Answered;
 use platform_proto::http::{TrafficReport, VersionTraffic, latency_bucket_end_us};
+use platform_spec::ModelName;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

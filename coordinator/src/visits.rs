@@ -2,8 +2,8 @@
 
 use crate::convert_agent::key_to_proto;
 use crate::sessions::Hub;
-use coordinator_core::model::{MemberKey, NodeName};
 use platform_proto::agent::{Inward, Outward, VisitRequest, coordinator_message};
+use platform_spec::{MemberKey, NodeName};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

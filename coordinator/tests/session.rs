@@ -12,6 +12,7 @@ use platform_proto::agent::{
     MemberState, Report, agent_message, coordinator_message,
 };
 use platform_proto::http::AGENT_KEY;
+use platform_spec::FEATURE_LEVEL;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -172,7 +173,7 @@ impl Platform {
             address: String::new(),
             session_epoch: 0,
             unsent: None,
-            feature_level: coordinator_core::model::FEATURE_LEVEL,
+            feature_level: FEATURE_LEVEL,
         };
         sender
             .send(AgentMessage {

@@ -3,11 +3,14 @@
 //! Each file in `golden/` has `input:` lines, each followed by what the code makes of it. `UPDATE_GOLDEN=1` rewrites the
 //! files. A changed `json:` or `msgpack:` line breaks released data or clients.
 
-use coordinator_core::model::{
-    DeviceWiring, Justification, MemberPhase, NoteKind, Override, Policy, SignOnSettings,
-    WorkloadSpec,
-};
-use coordinator_core::state::commands::Buddy;
+use coordinator_admission::DeviceWiring;
+use coordinator_admission::policy::{Justification, Policy};
+use coordinator_admission::releases::Override;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::people::NoteKind;
+use coordinator_core::runs::MemberPhase;
+use coordinator_core::sso::SignOnSettings;
+use coordinator_core::support::Buddy;
 use schemars::transform::{RecursiveTransform, Transform};
 use schemars::{JsonSchema, Schema};
 use serde::Serialize;

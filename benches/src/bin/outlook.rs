@@ -3,13 +3,15 @@
 //! for both are work and no waiting. Three sizes.
 
 use anyhow::Context as _;
-use coordinator_core::model::{
-    NodeDescription, PoolName, RunId, TenantName, UserName, WorkloadSpec,
-};
-use coordinator_core::scheduler::{Durations, Trial, outlook};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, State};
+use coordinator_admission::NodeDescription;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::{Event, State};
+use coordinator_scheduler::Trial;
+use coordinator_scheduler::forecast::{Durations, outlook};
 use platform_benches::print;
+use platform_spec::{PoolName, RunId, TenantName, UserName};
 use serde_json::json;
 use std::time::Duration;
 

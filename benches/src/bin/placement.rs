@@ -1,11 +1,11 @@
 //! Decisions per second of the placement inventory alone, filling empty clusters of three sizes with
 //! fractions, single GPUs, whole nodes and gangs; and how long one gang of 4,096 GPUs takes.
 
-use coordinator_core::model::{
-    DeviceDescription, DeviceId, DeviceWiring, Node, NodeDescription, NodeName, PoolName,
-};
-use coordinator_core::scheduler::place::{Inventory, Mix, Shape};
+use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
+use coordinator_core::nodes::Node;
+use coordinator_scheduler::placement::{Inventory, Mix, Shape};
 use platform_benches::print;
+use platform_spec::{DeviceId, NodeName, PoolName};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Instant;

@@ -6,10 +6,12 @@
 
 use anyhow::{Context as _, Result};
 use coordinator::driver::{DriverConfig, DriverHandle, start};
-use coordinator_core::model::{RunId, TenantName, UserName, WorkloadSpec};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::Event;
 use platform_benches::{node, print, spec, three_sizes};
+use platform_spec::{RunId, TenantName, UserName};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,9 +11,9 @@ use crate::output::{Printer, amounts, views};
 use crate::time_zone;
 use changes::Changes;
 use clap::{Args, Subcommand};
-use coordinator_core::model::Zone;
 use http::Method;
 use platform_proto::http::{PolicyTest, PolicyTested, PolicyView};
+use platform_spec::Zone;
 
 /// `platform policy`.
 #[derive(Debug, Subcommand)]

@@ -5,7 +5,7 @@ use crate::client::{Client, escape};
 use crate::failure::{Failure, exit};
 use crate::output::{Printer, amounts, views};
 use clap::Subcommand;
-use coordinator_core::model::Exception;
+use coordinator_admission::quotas::Exception;
 use http::Method;
 use platform_proto::http::{ExceptionRequest, TenantChange, TenantList, TenantRequest, TenantView};
 

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use coordinator::calendar::parse_month;
-use coordinator_core::model::{Date, Zone};
+use platform_spec::{Date, Zone};
 
 /// A month, before the time zone and the clock are known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Which cost centre pays what: its own runs, and its part of the shared cost.
 
 use crate::statement::Statement;
-use coordinator_core::model::{SharedCost, cost_micro};
+use platform_spec::{SharedCost, cost_micro};
 use std::collections::BTreeMap;
 
 /// Cost that no run caused, in millionths of the currency.

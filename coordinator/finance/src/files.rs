@@ -2,11 +2,11 @@
 
 use crate::focus::{COLUMNS, Column, PLACES, Row, rows};
 use crate::statement::Statement;
-use coordinator_core::model::{DAY_US, Date};
 use parquet::data_type::{ByteArrayType, DataType, FixedLenByteArrayType, Int64Type};
 use parquet::errors::ParquetError;
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use parquet::schema::parser::parse_message_type;
+use platform_spec::{DAY_US, Date};
 use std::sync::Arc;
 
 const ROWS_IN_A_GROUP: usize = 100_000;

@@ -4,7 +4,7 @@
 //! are not in the ledger, so they bill nothing and show their worth in `ListCost`.
 
 use crate::statement::{Resource, Statement, Use};
-use coordinator_core::model::CHARGE_PER_MICRO;
+use coordinator_core::budgets::CHARGE_PER_MICRO;
 
 /// Decimal places of every number: with fewer, price times quantity would not give the cost of a short run.
 pub(crate) const PLACES: u32 = 12;

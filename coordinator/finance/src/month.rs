@@ -1,8 +1,7 @@
 //! A month of the platform's calendar, with the prices, devices and rules that it had.
 
-use coordinator_core::model::{
-    ChargebackRules, Date, FinanceHistory, NodeDevices, NodeName, PriceList, Zone,
-};
+use coordinator_core::costs::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
+use platform_spec::{Date, NodeName, Zone};
 use std::collections::BTreeMap;
 
 /// The first day of a month that is written `2026-11`.

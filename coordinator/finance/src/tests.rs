@@ -2,7 +2,13 @@
 
 use crate::chargeback::spread;
 use crate::*;
-use coordinator_core::model::*;
+use coordinator_admission::discounted_micro;
+use coordinator_admission::policy::ScheduledPrice;
+use coordinator_core::costs::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
+use platform_spec::{
+    Date, FinancePolicy, HOUR_US, LedgerRow, NodeName, PoolName, RunId, SharedCost, TenantName,
+    UserName, Zone,
+};
 use std::collections::BTreeMap;
 
 const OCTOBER: Date = Date {

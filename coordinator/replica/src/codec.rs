@@ -1,7 +1,8 @@
 //! The bytes of log entries and snapshots. Each begins with a version, and an unknown one is refused
 //! loudly: a record that cannot be read must never be skipped.
 
-use coordinator_core::state::{Entry, State};
+use coordinator_core::commands::Entry;
+use coordinator_core::state::State;
 use protobuf::Message as _;
 use raft::eraftpb::SnapshotMetadata;
 use std::io::{Read, Write};

@@ -5,7 +5,8 @@ use crate::codec::{CodecError, decode_entry, encode_entry};
 use crate::log::MemoryLog;
 use crate::membership::{GroupStatus, MemberStatus, MembershipChange, Role};
 use crate::validate::validate;
-use coordinator_core::state::{Entry, Event, State};
+use coordinator_core::commands::Entry;
+use coordinator_core::state::{Event, State};
 use protobuf::Message as _;
 use raft::eraftpb::{
     ConfChange, ConfChangeV2, ConfState, Entry as RaftEntry, EntryType, HardState, Message,

@@ -1,14 +1,15 @@
 //! Replicas on scripted networks: what three of them agree on, and that a snapshot plus its tail is
 //! the whole replay.
 
-use coordinator_core::model::TenantName;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, State};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, Entry};
+use coordinator_core::state::State;
 use coordinator_replica::{
     Effects, Input, MembershipChange, Outcome, ProposalRefused, Replica, ReplicaConfig, Restored,
     Role, bootstrap_metadata, decode_entry, encode_entry, encode_snapshot, joining_metadata,
     read_snapshot,
 };
+use platform_spec::TenantName;
 use proptest::prelude::*;
 use raft::eraftpb::{HardState, Message, MessageType, Snapshot, SnapshotMetadata};
 

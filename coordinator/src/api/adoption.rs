@@ -8,7 +8,7 @@ use super::error::ApiError;
 use super::off_platform::HOUR_US;
 use axum::Json;
 use axum::extract::Query;
-use coordinator_core::model::Role;
+use coordinator_admission::policy::Role;
 use coordinator_tracking::{CostBy, CostReport, OffPlatformTotal as Beside};
 use platform_proto::http::{AdoptionReport, FromBooks, OffPlatformTotal};
 use schemars::JsonSchema;

@@ -7,12 +7,14 @@ use crate::adoption::{Gathering, saved_by_sharing};
 use crate::support::friction;
 use axum::Json;
 use axum::extract::Query;
-use coordinator_core::model::{Audience, HOUR_US, LEADER, PEOPLE_LEVEL, Role, Topic};
-use coordinator_core::state::commands::Notify;
-use coordinator_core::state::{Command, Event, State};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{Command, Notify};
+use coordinator_core::notifications::{Audience, Topic};
+use coordinator_core::state::{Event, State};
 use coordinator_reports::adoption::{
     CostAvoided, Period, PeriodError, PeriodReport, facts_since_us, markdown,
 };
+use platform_spec::{HOUR_US, LEADER, PEOPLE_LEVEL};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
@@ -180,9 +182,9 @@ async fn post(app: &App, week: &Period, now_us: u64) -> Result<(), ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::model::{TenantName, Token, UserName};
-    use coordinator_core::state::Entry;
-    use coordinator_core::state::commands::{AcknowledgeOutbox, CreateToken};
+    use coordinator_core::access::Token;
+    use coordinator_core::commands::{AcknowledgeOutbox, CreateToken, Entry};
+    use platform_spec::{TenantName, UserName};
 
     fn us(time: &str) -> u64 {
         time.parse::<jiff::Timestamp>().unwrap().as_microsecond() as u64

@@ -14,16 +14,13 @@ use crate::leader::dispatch;
 use crate::secrets::hash_secret;
 use crate::sessions::MESSAGES_IN_FLIGHT;
 use crate::visits::Visit;
-use coordinator_core::model::{
-    AGENT_KEYS_LEVEL, AgentIdentity, BACK_OFF_LEVEL, EndKind, Epoch, FAILED_LAUNCHES, Fault,
-    GANG_NETWORKS_LEVEL, HARDWARE_LEVEL, HEALTH_LEVEL, LOCALITY_LEVEL, MemberKey, NodeDescription,
-    NodeName, OFF_PLATFORM_LEVEL, Role, SILENT, TRUE_END_LEVEL,
-};
-use coordinator_core::policy::{Refusal, RefusalKind};
-use coordinator_core::state::commands;
-use coordinator_core::state::{
-    Command, Event, LONGEST_IMAGE_BYTES, MOST_IMAGES, MemberReport, State, failed_launches_in_words,
-};
+use coordinator_admission::policy::{FAILED_LAUNCHES, Fault, Role, SILENT};
+use coordinator_admission::{NodeDescription, Refusal, RefusalKind};
+use coordinator_core::commands::{self, Command, MemberReport};
+use coordinator_core::nodes::AgentIdentity;
+use coordinator_core::placement::{LONGEST_IMAGE_BYTES, MOST_IMAGES};
+use coordinator_core::runs::{EndKind, failed_launches_in_words};
+use coordinator_core::state::{Event, State};
 use coordinator_replica::Role as LeaderRole;
 use coordinator_tracking::{Author, BlobError, Past, TrackingError};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -38,6 +35,10 @@ use platform_proto::agent::{
     coordinator_message,
 };
 use platform_proto::http::AGENT_KEY;
+use platform_spec::{
+    AGENT_KEYS_LEVEL, BACK_OFF_LEVEL, Epoch, GANG_NETWORKS_LEVEL, HARDWARE_LEVEL, HEALTH_LEVEL,
+    LOCALITY_LEVEL, MemberKey, NodeName, OFF_PLATFORM_LEVEL, TRUE_END_LEVEL,
+};
 use platform_transport::{Party, Subject};
 use std::collections::BTreeSet;
 use std::pin::Pin;

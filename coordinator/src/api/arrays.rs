@@ -7,11 +7,14 @@ use super::lines::{JsonLines, Lines};
 use super::{App, convert_arrays, unsent};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{Array, ArrayId, Role};
-use coordinator_core::policy::{Refusal, RefusalKind};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State as Replicated};
+use coordinator_admission::policy::Role;
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::arrays::Array;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::State as Replicated;
 use platform_proto::http::{ArrayView, CancelRequest};
+use platform_spec::ArrayId;
 use std::time::Duration;
 
 /// Shortest time between two lines of a watch: thousands of elements may change within a second.

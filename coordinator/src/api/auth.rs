@@ -12,12 +12,13 @@ use axum::http::{HeaderMap, Method, StatusCode, header, request::Parts};
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
-use coordinator_core::model::{
-    ACTORS_LEVEL, Array, Epoch, Role, Run, RunId, TenantName, UserName, user_actor,
-};
+use coordinator_admission::policy::Role;
+use coordinator_core::arrays::Array;
+use coordinator_core::runs::Run;
 use coordinator_core::state::State as Replicated;
 use futures::{Stream, StreamExt as _};
 use platform_proto::http::{CONSOLE_HEADER, SESSION_COOKIE};
+use platform_spec::{ACTORS_LEVEL, Epoch, RunId, TenantName, UserName, user_actor};
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;

@@ -13,10 +13,11 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{Method, StatusCode, header};
 use bytes::Bytes;
-use coordinator_core::model::{Role, TenantName};
+use coordinator_admission::policy::Role;
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
 use platform_proto::http::{ArtifactView, FileList};
+use platform_spec::TenantName;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 

@@ -7,10 +7,14 @@ use super::error::ApiError;
 use super::idempotency::IdempotencyKey;
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{BudgetScope, Role, TenantName, WorkloadSpec, tenant_and_above};
-use coordinator_core::state::commands;
-use coordinator_core::state::{BudgetAccount, Command, State as Replicated};
+use coordinator_admission::policy::Role;
+use coordinator_admission::quotas::tenant_and_above;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::budgets::{BudgetAccount, BudgetScope};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::State as Replicated;
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetView};
+use platform_spec::TenantName;
 
 /// Whoever is bound by a budget may read it: everybody those of cost tags, a tenant its own and those of the tenants
 /// above it. Tenant administrators also read those below, and platform administrators all.

@@ -6,10 +6,10 @@
 use super::auth::{Call, Owned};
 use super::error::ApiError;
 use super::tracking::platform_run;
-use coordinator_core::model::{Role, TenantName, UserName};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands::AuditChange;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{AuditChange, Command};
 use coordinator_tracking::{Artifact, RunSummary};
+use platform_spec::{TenantName, UserName};
 
 /// Longer texts are truncated in the audit log.
 const MAX_AUDITED_CHARS: usize = 1_024;

@@ -2,9 +2,10 @@
 
 use super::error::ApiError;
 use super::{App, unsent};
-use coordinator_core::model::{Epoch, MemberKey, NodeName, Run, TenantName};
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_proto::agent::GetRestorePlanResponse;
+use platform_spec::{Epoch, MemberKey, NodeName, TenantName};
 use tonic::Status;
 
 /// An attempt holds its GPUs while it waits, so an upload that never ends must not block it forever.

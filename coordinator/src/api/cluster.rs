@@ -12,17 +12,18 @@ use crate::secrets::{self, hash_secret};
 use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
-use coordinator_core::model::{
-    FEATURE_LEVEL, Holder, JoinToken, Joiner, LEADER, LONGEST_JOIN_US, NodeName, Role,
-};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, State as CoreState};
+use coordinator_admission::policy::Role;
+use coordinator_core::cluster::{Holder, JoinToken, Joiner, LONGEST_JOIN_US};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::{Event, State as CoreState};
 use coordinator_replica::{MemberStatus, Role as RaftRole};
 use platform_proto::http::{
     AuthorityView, ClusterView, CoordinatorAnnouncement, CoordinatorView, JoinAnswer, JoinRequest,
     JoinTokenCreated, JoinTokenRequest, LeaderRequest, NewCoordinator, RenewalAnswer,
     RenewalRequest,
 };
+use platform_spec::{FEATURE_LEVEL, LEADER, NodeName};
 use platform_transport::{Party, Subject};
 use std::collections::BTreeMap;
 use std::time::SystemTime;

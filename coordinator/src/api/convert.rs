@@ -6,20 +6,26 @@ use super::{
     convert_arrays, convert_deployments, convert_health, convert_idle, convert_priorities,
 };
 use crate::sessions::NodeSeen;
-use coordinator_core::model::{
-    Attempt, DeviceDescription, DeviceGrant, EndKind, IdlePolicy, LedgerRow, MemberEnd,
-    MemberPhase, Meter, Node, NodeCondition, OnDisconnect, Policy, PoolName, PoolOrder,
-    RetryPolicy, Role, Run, RunId, RunOutcome, RunPhase, ScheduledPrice, StopReason, TagMode,
-    TenantName, WorkloadSpec,
+use coordinator_admission::policy::{
+    IdlePolicy, Policy, PoolOrder, RetryPolicy, Role, ScheduledPrice, TagMode,
 };
-use coordinator_core::policy::{Refusal, quotas};
-use coordinator_core::scheduler;
-use coordinator_core::state::{Preemption, State, run_ledger_rows};
+use coordinator_admission::quotas::{self, Meter};
+use coordinator_admission::workload::{OnDisconnect, WorkloadSpec};
+use coordinator_admission::{DeviceDescription, Refusal};
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::nodes::{Node, NodeCondition};
+use coordinator_core::placement::Preemption;
+use coordinator_core::runs::{
+    Attempt, DeviceGrant, EndKind, MemberEnd, MemberPhase, Run, RunOutcome, RunPhase, StopReason,
+};
+use coordinator_core::state::State;
+use coordinator_scheduler::explain::missing_nodes;
 use platform_proto::http::{
     AttemptView, DeviceView, DisconnectSpec, GrantView, MemberView, NodeView, PolicyView,
     PreemptedView, QuotaView, RunSpec, RunView, ScheduledPriceView, SignOnPolicy, TagRule,
 };
 use platform_proto::loader;
+use platform_spec::{InvalidName, LedgerRow, MemberKey, PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a client submitted, in the core's words.
@@ -68,7 +74,7 @@ pub fn spec_from_http(spec: RunSpec) -> Result<WorkloadSpec, ApiError> {
             .after
             .iter()
             .map(|text| text.parse())
-            .collect::<Result<_, coordinator_core::model::InvalidName>>()?,
+            .collect::<Result<_, InvalidName>>()?,
         spread: spec.spread,
         on_disconnect: spec
             .on_disconnect
@@ -299,7 +305,7 @@ pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
 
 /// That a run waits for nodes which have yet to join, and how to add one.
 fn absent_nodes(state: &State, run: &Run) -> Option<String> {
-    let waiting = scheduler::explain_absent_nodes(state, &run.spec, &run.tenant)?;
+    let waiting = missing_nodes::explain(state, &run.spec, &run.tenant)?;
     let hint = waiting.hint.unwrap_or_default();
     Some(format!("{}; {hint}", waiting.summary))
 }
@@ -428,14 +434,13 @@ pub fn node_view(node: &Node, seen: Option<&NodeSeen>) -> NodeView {
         NodeCondition::Draining { reason, .. } => ("draining", Some(and_silence(reason))),
         NodeCondition::Lost => ("lost", silence.clone()),
     };
-    let runs =
-        |keys: &mut dyn Iterator<Item = &coordinator_core::model::MemberKey>| -> Vec<String> {
-            keys.map(|key| key.run)
-                .collect::<BTreeSet<_>>()
-                .iter()
-                .map(ToString::to_string)
-                .collect()
-        };
+    let runs = |keys: &mut dyn Iterator<Item = &MemberKey>| -> Vec<String> {
+        keys.map(|key| key.run)
+            .collect::<BTreeSet<_>>()
+            .iter()
+            .map(ToString::to_string)
+            .collect()
+    };
     NodeView {
         name: description.name.to_string(),
         pool: description.pool.to_string(),
@@ -752,7 +757,8 @@ pub fn pool_order(text: &str) -> Result<PoolOrder, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::model::{NodeDescription, NodeName};
+    use coordinator_admission::NodeDescription;
+    use platform_spec::NodeName;
 
     #[test]
     fn a_node_that_takes_no_runs_and_is_dead_does_not_look_alive() {

@@ -4,9 +4,13 @@ use super::auth::Identity;
 use super::convert::{shown_spec, whole_gpu_us};
 use super::error::ApiError;
 use crate::convert_agent::parameters_to_json;
-use coordinator_core::model::{Array, ArrayRequest, LedgerRow, Parameter, Run};
-use coordinator_core::state::{ArrayLine, State, run_ledger_rows};
+use coordinator_admission::workload::{ArrayRequest, Parameter};
+use coordinator_core::arrays::{Array, ArrayLine};
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::runs::Run;
+use coordinator_core::state::State;
 use platform_proto::http::{ArrayView, ElementCount, ElementView, SweepRequest};
+use platform_spec::LedgerRow;
 use serde_json::Value;
 
 /// Exit code of an attached client when an element failed, whatever that one's own was.

@@ -1,9 +1,9 @@
 //! Budgets between the core's types and the HTTP types.
 
 use super::error::ApiError;
-use coordinator_core::model::{Budget, BudgetPeriod, BudgetScope, RunId, TenantName};
-use coordinator_core::state::BudgetAccount;
+use coordinator_core::budgets::{Budget, BudgetAccount, BudgetPeriod, BudgetScope};
 use platform_proto::http::{BudgetRequest, BudgetTag, BudgetView};
+use platform_spec::{RunId, TenantName};
 
 /// A budget that a client sent.
 pub fn budget_from_http(name: &str, request: BudgetRequest) -> Result<Budget, ApiError> {

@@ -1,8 +1,8 @@
 //! Decisions as clients read them.
 
-use coordinator_core::model::Verdict;
 use coordinator_tracking::KeptDecision;
 use platform_proto::http::{DecidedMember, DecisionView};
+use platform_spec::Verdict;
 
 pub fn decision_view(kept: &KeptDecision) -> DecisionView {
     let decision = &kept.decision;

@@ -1,18 +1,18 @@
 //! Deployments between the core's types and the HTTP types.
 
 use super::error::ApiError;
-use coordinator_core::model::{
-    Approval, Deployment, Goal, ModelName, Release, ReleasePhase, ReleaseSpec, RunPhase,
-    ServingOverrides, ServingPolicy, Threshold,
-};
-use coordinator_core::policy::canary::{LEAST_REQUESTS, LONGEST_TRIAL_S, QUIET_FOR_S};
-use coordinator_core::scheduler;
+use coordinator_admission::releases::{Goal, ReleaseSpec, ServingOverrides, Threshold};
+use coordinator_core::deployments::{Approval, Deployment, Release, ReleasePhase};
+use coordinator_core::runs::RunPhase;
 use coordinator_core::state::State;
+use coordinator_scheduler::explain;
+use coordinator_scheduler::monitors::canary::{LEAST_REQUESTS, LONGEST_TRIAL_S, QUIET_FOR_S};
 use platform_proto::http::{
     ApprovalView, DeploymentOverrides, DeploymentView, MetricGateView, ModelRoute, OverrideView,
     ReleaseStepView, ReleaseView, ReplicaRoute, RouteTable, UsualStepView, VersionRoute,
 };
 use platform_proto::images::ImageName;
+use platform_spec::{ModelName, RunId, ServingPolicy};
 use std::collections::BTreeMap;
 
 /// Releases that say how long a phase usually takes.
@@ -228,7 +228,7 @@ fn detail(state: &State, release: &Release) -> Option<String> {
     match run.phase {
         RunPhase::Queued => Some(format!(
             "{waiting} waits: {}",
-            scheduler::explain(state, run).summary
+            explain::explain(state, run).summary
         )),
         RunPhase::Active => run
             .last_attempt()?
@@ -356,7 +356,7 @@ pub fn route_table(state: &State) -> RouteTable {
     }
 }
 
-fn replica(state: &State, run: coordinator_core::model::RunId) -> Option<ReplicaRoute> {
+fn replica(state: &State, run: RunId) -> Option<ReplicaRoute> {
     let attempt = state.runs().get(&run)?.last_attempt()?;
     Some(ReplicaRoute {
         id: format!("{run}-{}-0", attempt.number),

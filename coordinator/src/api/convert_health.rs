@@ -1,10 +1,11 @@
 //! Faults of nodes and devices, and what the policy does about them, between the core's types and the HTTP types.
 
 use super::error::ApiError;
-use coordinator_core::model::{
-    DeviceId, FAULT_NAMES, FaultResponse, HealthPolicy, KnownFault, Node, names_a_fault,
-};
+use coordinator_admission::policy::{FAULT_NAMES, FaultResponse, HealthPolicy, names_a_fault};
+use coordinator_core::health::KnownFault;
+use coordinator_core::nodes::Node;
 use platform_proto::http::FaultView;
+use platform_spec::DeviceId;
 use std::collections::BTreeMap;
 
 /// A fault as clients read it.

@@ -3,10 +3,11 @@
 
 use super::convert;
 use super::error::ApiError;
-use coordinator_core::model::{
-    Array, ArrayId, Charge, PastRun, RunOutcome, Spell, TenantName, UserName, WHOLE_DEVICE_MILLI,
-};
+use coordinator_core::arrays::Array;
+use coordinator_core::dry_run::{Charge, PastRun, Spell};
+use coordinator_core::runs::RunOutcome;
 use platform_proto::http::{ErrorBody, HistoryArray, HistoryRun, HistorySpell};
+use platform_spec::{ArrayId, TenantName, UserName, WHOLE_DEVICE_MILLI};
 
 pub fn run_to_http(run: &PastRun) -> HistoryRun {
     HistoryRun {

@@ -1,8 +1,10 @@
 //! What clients read of devices that idle, and of who says that they may.
 
-use coordinator_core::model::{Run, money_text, utc_text};
+use coordinator_core::budgets::money_text;
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_proto::http::{IdleView, JustificationView};
+use platform_spec::utc_text;
 
 /// That the devices of a live run idle, as clients read it.
 pub fn idle_view(state: &State, run: &Run, now_us: u64) -> Option<IdleView> {

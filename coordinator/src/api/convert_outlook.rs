@@ -1,6 +1,6 @@
 //! Between the core's outlook of a waiting run and the HTTP types.
 
-use coordinator_core::scheduler::{Holder, Outlook, Until};
+use coordinator_scheduler::forecast::{Holder, Outlook, Until};
 use platform_proto::http::{
     ChangeView, GivesWayView, HolderView, OutlookView, PositionView, StartView,
 };

@@ -1,8 +1,10 @@
 //! Priority classes between the core's types and the HTTP types.
 
 use super::error::ApiError;
-use coordinator_core::model::{PriorityClass, Role, TenantName, WorkloadSpec};
+use coordinator_admission::policy::{PriorityClass, Role};
+use coordinator_admission::workload::WorkloadSpec;
 use platform_proto::http::PriorityClassView;
+use platform_spec::TenantName;
 use std::collections::BTreeMap;
 
 /// The classes as clients read them.

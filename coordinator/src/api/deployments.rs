@@ -13,19 +13,22 @@ use super::{App, tracking};
 use axum::Json;
 use axum::extract::{Path, Query};
 use bytes::Bytes;
-use coordinator_core::model::{
-    DeployRequest, Deployment, Goal, INTEGRITY_LEVEL, MEASURED_LEVEL, MODEL_FOLDER, ModelName,
-    PIPELINE_TAG, PoolName, REQUIREMENTS_FILE, Role, Run, STEP_TAG, TenantName,
+use coordinator_admission::policy::Role;
+use coordinator_admission::releases::scores::{flaw, judged_by};
+use coordinator_admission::releases::{
+    DeployRequest, Goal, MODEL_FOLDER, REQUIREMENTS_FILE, least_accuracy,
 };
-use coordinator_core::policy::scores::{flaw, judged_by};
-use coordinator_core::policy::serving::least_accuracy;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State as Replicated, unknown_deployment};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::deployments::{Deployment, ReleasePhase, unknown_deployment};
+use coordinator_core::pipelines::{PIPELINE_TAG, STEP_TAG};
+use coordinator_core::runs::Run;
+use coordinator_core::state::State as Replicated;
 use coordinator_tracking::{ModelVersion, RegisteredModel, TrackedRun};
 use platform_proto::http::{
     ApprovalList, ArtifactView, ConsentRequest, DeploymentChange, DeploymentList,
     DeploymentRequest, DeploymentView, FromBooks, TrafficHistory, TrafficMinute,
 };
+use platform_spec::{INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PoolName, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -491,8 +494,7 @@ pub async fn change(
             let on_trial = app.driver.read(|state| {
                 let releases = &state.deployments().get(&model)?.releases;
                 let mut moving = releases.iter().rev().filter(|(_, release)| {
-                    !release.phase.is_over()
-                        && release.phase != coordinator_core::model::ReleasePhase::Serving
+                    !release.phase.is_over() && release.phase != ReleasePhase::Serving
                 });
                 moving.next().map(|(version, _)| *version)
             });

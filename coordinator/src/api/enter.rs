@@ -12,14 +12,15 @@ use axum::Extension;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::Path;
 use axum::http::header;
-use coordinator_core::model::{MemberKey, Role, RunId};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
 use futures::StreamExt;
 use platform_proto::agent::inward::Part;
 use platform_proto::agent::outward::Part as Answer;
 use platform_proto::agent::{Inward, Outward, VisitRequest};
 use platform_proto::frames::{Messages, encode};
+use platform_spec::{MemberKey, RunId};
 use std::time::Duration;
 
 const IN_FLIGHT: usize = 16;

@@ -5,11 +5,11 @@ use crate::secrets::NoRandomness;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use coordinator_core::model::InvalidName;
-use coordinator_core::policy::{Refusal, RefusalKind};
+use coordinator_admission::{Refusal, RefusalKind};
 use coordinator_reports::friction::FrictionCause;
 use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
+use platform_spec::InvalidName;
 
 /// What a route answers when it does not answer what was asked.
 #[derive(Debug)]

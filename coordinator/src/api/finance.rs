@@ -9,8 +9,8 @@ use super::lines::Octets;
 use crate::calendar::look_up;
 use axum::Json;
 use axum::extract::{Query, State};
-use coordinator_core::model::{ChargebackRules, PEOPLE_LEVEL};
-use coordinator_core::policy::{Refusal, RefusalKind};
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::costs::ChargebackRules;
 use coordinator_core::state::State as Replicated;
 use coordinator_finance::{
     CentreCost, Month, Served, Statement, discount_spans, focus_csv, focus_parquet, parse_month,
@@ -20,6 +20,7 @@ use platform_proto::http::{
     ChargebackReport, ChargebackRow, DiscountPeriod, FromBooks, PriceHistory, PricePeriod,
     TimeZoneView, UtcOffset,
 };
+use platform_spec::PEOPLE_LEVEL;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

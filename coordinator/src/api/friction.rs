@@ -10,15 +10,15 @@ use axum::extract::{MatchedPath, Query, Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use coordinator_core::model::{Role, user_actor};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands::ChangeSupport;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{ChangeSupport, Command};
 use coordinator_reports::friction::{
     FrictionBatch, FrictionCause, FrictionEvent, FrictionReport, MOST_PER_USER, NextStep, clusters,
     firsts,
 };
 use coordinator_tracking::AuditFilter;
 use platform_proto::http::{FrictionCounting, FromBooks};
+use platform_spec::user_actor;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

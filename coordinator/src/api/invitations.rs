@@ -7,10 +7,10 @@ use super::settings::whoami;
 use super::tokens::{New, issue};
 use axum::Json;
 use axum::extract::State;
-use coordinator_core::model::{INVITATIONS_LEVEL, Role, TenantName, UserName};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands::{AcceptInvitation, CreateToken, NoteLogin};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{AcceptInvitation, Command, CreateToken, NoteLogin};
 use platform_proto::http::{InvitationAnswer, InvitationRequest, TokenCreated, Whoami};
+use platform_spec::{INVITATIONS_LEVEL, TenantName, UserName};
 
 const DEFAULT_TTL_MS: u64 = 7 * 24 * 3_600 * 1000;
 const LONGEST_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;

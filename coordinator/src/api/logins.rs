@@ -3,26 +3,25 @@
 //! The provider knows one redirect URL, the coordinator's callback. For `platform login` the callback forwards the browser
 //! to a port on the browser's own machine (RFC 8252), so a login link that somebody else sends gives them no token.
 
-use super::App;
 use super::auth::{Call, cookie_named, identify};
 use super::error::ApiError;
 use super::invitations::login;
 use super::openapi::Types;
 use super::openapi::handlers::Answer;
-use super::pages;
 use super::sessions::{CONSOLE_PREFIX, cookie};
 use super::tickets::{Flow, Ticket, start_again};
 use super::tokens::find_token;
+use super::{App, pages};
 use crate::secrets::{hash_secret, random_hex, token_id};
 use crate::sign_on::{Sealed, profile};
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use coordinator_core::model::SignOnSettings;
-use coordinator_core::policy::Refusal;
-use coordinator_core::state::commands::SignOn;
-use coordinator_core::state::{Command, Event};
+use coordinator_admission::Refusal;
+use coordinator_core::commands::{Command, SignOn};
+use coordinator_core::sso::SignOnSettings;
+use coordinator_core::state::Event;
 use coordinator_sign_on::{CodeSecrets, DevicePoll, Grant, Registration, SignOnError};
 use platform_proto::http::{
     LoginBegun, LoginCompletion, LoginProgress, LoginRequest, SIGN_ON_CALLBACK, SIGN_ON_CLI_PREFIX,

@@ -9,8 +9,9 @@ use super::{App, enter};
 use axum::extract::{Path, Query};
 use axum::http::header;
 use axum::response::IntoResponse as _;
-use coordinator_core::model::{MemberKey, MemberPhase, NodeName, RunId};
+use coordinator_core::runs::{MemberPhase, Run};
 use futures::TryStreamExt;
+use platform_spec::{MemberKey, NodeName, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -195,12 +196,9 @@ impl Reading<'_> {
     }
 
     fn is_over(&self) -> bool {
-        self.app.driver.read(|state| {
-            state
-                .runs()
-                .get(&self.id)
-                .is_none_or(coordinator_core::model::Run::is_ended)
-        })
+        self.app
+            .driver
+            .read(|state| state.runs().get(&self.id).is_none_or(Run::is_ended))
     }
 
     /// The member, its node, and whether it has ended. The attempt stays the same once it is chosen.

@@ -6,10 +6,12 @@ use super::idempotency::IdempotencyKey;
 use super::{App, convert, convert_health};
 use axum::Json;
 use axum::extract::{Path, State};
-use coordinator_core::model::{DeviceId, NodeName, Role, TRUE_END_LEVEL};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, unknown_node};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::nodes::unknown_node;
 use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
+use platform_spec::{DeviceId, NodeName, TRUE_END_LEVEL};
 
 /// Default time until a drain stops the remaining runs: long enough for a checkpoint.
 const DEFAULT_DRAIN_MS: u64 = 10 * 60 * 1000;

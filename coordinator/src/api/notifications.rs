@@ -6,17 +6,18 @@ use super::idempotency::IdempotencyKey;
 use crate::channels::{self, Receiver};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_core::model::{
-    Channel, ChannelKey, ChannelOwner, ChannelTarget, MailSettings, Role, TenantName, Topic,
-    UserName,
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{AllowNetwork, Command, RemoveChannel, SetChannel, SetMailServer};
+use coordinator_core::notifications::{
+    Channel, ChannelKey, ChannelOwner, ChannelTarget, MailSettings, Topic,
 };
-use coordinator_core::state::commands::{AllowNetwork, RemoveChannel, SetChannel, SetMailServer};
-use coordinator_core::state::{Command, State};
+use coordinator_core::state::State;
 use coordinator_delivery::{DeliveryError, Destination, MailServer, Message, Notice};
 use platform_proto::http::{
     ChannelList, ChannelRequest, ChannelTest, ChannelView, MailServerRequest, MailServerView,
     NetworkRequest, NotificationSettings,
 };
+use platform_spec::{TenantName, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

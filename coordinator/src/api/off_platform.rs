@@ -2,8 +2,8 @@
 //!
 //! Pure. An agent tells its count every few seconds, each time from the beginning of the hour.
 
-use coordinator_core::model::{NodeName, OffPlatformRow};
 use platform_proto::agent::{OffPlatformUse, Telemetry};
+use platform_spec::{NodeName, OffPlatformRow};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -1,18 +1,16 @@
 //! Every operation of the API. Users read the comments here in the API's description and in docs/reference/http.md:
 //! the first line is the summary.
 
-use super::friction;
 use super::routing::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User};
 use super::routing::{Describe, Operation, Routes, routes};
 use super::support::{buddies, calendar, help};
 use super::{
-    adoption, arrays, audit, blobs, budgets, cluster, cost, decisions, deployments, enter, finance,
-    health, history, invitations, logins, logs, nodes, notifications, openapi, passing_on,
-    pipelines, prometheus, runs, schedules, secrets, sessions, settings, sign_on, tokens, tracking,
-    watch,
+    adoption, adoption_report, arrays, audit, blobs, budgets, cluster, cost, decisions,
+    deployments, enter, finance, friction, health, history, invitations, logins, logs, nodes,
+    notifications, offboarding, openapi, outputs, passing_on, people, pipelines, prometheus, runs,
+    schedules, secrets, sessions, settings, sign_on, tokens, tracking, visibility, waste, watch,
 };
-use super::{adoption_report, offboarding, outputs, people, visibility, waste};
-use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
+use coordinator_admission::policy::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use platform_proto::http::SIGN_ON_CALLBACK;
 
 /// Operations of users, with a bearer token.

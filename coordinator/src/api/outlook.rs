@@ -2,18 +2,19 @@
 
 use super::error::ApiError;
 use super::{App, convert_outlook};
-use coordinator_core::model::RunId;
-use coordinator_core::scheduler::{self, Durations, Outlook, Start, Trial};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, State};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::{Event, State};
+use coordinator_scheduler::Trial;
+use coordinator_scheduler::forecast::{self, Durations, Outlook, Start};
 use platform_proto::http::OutlookView;
+use platform_spec::RunId;
 
 /// The outlook of a run that waits; `None` when it does not.
 pub async fn of_run(app: &App, run: RunId) -> Result<Option<Outlook>, ApiError> {
     let (copy, durations) = app
         .driver
         .read(|state| (state.live_copy(), Durations::of(state)));
-    beside(move || scheduler::outlook(copy, &durations, run, crate::now_us())).await
+    beside(move || forecast::outlook(copy, &durations, run, crate::now_us())).await
 }
 
 /// The outlook that a run would have if it were queued now.
@@ -27,7 +28,7 @@ pub async fn of_submit(
     let outlook = beside(move || {
         let (trial, run) = queued(copy, submit)?;
         let (state, now_us) = trial.into_parts();
-        scheduler::outlook(state, &durations, run, now_us)
+        forecast::outlook(state, &durations, run, now_us)
     })
     .await?;
     Ok(outlook.map(convert_outlook::outlook_view))
@@ -38,7 +39,7 @@ pub async fn start_of(app: &App, submit: commands::Submit) -> Result<Option<Star
     let copy = app.driver.read(State::live_copy);
     beside(move || {
         let (trial, run) = queued(copy, submit)?;
-        scheduler::start_of(trial, run)
+        forecast::start_of(trial, run)
     })
     .await
 }

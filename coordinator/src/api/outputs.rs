@@ -6,9 +6,10 @@ use super::runs::{run_id, visible};
 use crate::convert_agent::key_to_proto;
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{MemberKey, Role, utc_text};
+use coordinator_admission::policy::Role;
 use platform_proto::agent::{UploadOutputs, coordinator_message};
 use platform_proto::http::{HeldOutputs, OutputReport};
+use platform_spec::{MemberKey, utc_text};
 
 /// POST /v1/runs/{run}/outputs. Nothing is recorded: the client repeats the request until nothing is uploading.
 pub async fn upload(

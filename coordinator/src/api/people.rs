@@ -11,13 +11,12 @@ use crate::support::friction;
 use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use coordinator_core::model::{
-    AdoptionNote, HOUR_US, NoteKind, PersonDetails, Role, Stay, UserName,
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{
+    AddNote, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
 };
-use coordinator_core::state::commands::{
-    AddNote, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
-};
-use coordinator_core::state::{Command, Event, State};
+use coordinator_core::people::{AdoptionNote, NoteKind, PersonDetails, Stay};
+use coordinator_core::state::{Event, State};
 use coordinator_reports::adoption::{Action, Period, date_of, start_us};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
@@ -25,6 +24,7 @@ use platform_proto::http::{
     FrictionView, NoteList, NoteRequest, NoteSubject, NoteView, PeopleImport, PeopleImported,
     PersonList, PersonRecord, PersonRow, PersonView, StayView,
 };
+use platform_spec::{HOUR_US, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -7,15 +7,16 @@ use super::runs::{page_size, run_id, visible};
 use super::{App, blobs, convert, convert_deployments, deployments, tracking, unsent};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_core::model::{
-    INTEGRITY_LEVEL, LedgerRow, ModelDecision, ModelName, Pipeline, Run, RunId, RunPhase,
-};
-use coordinator_core::state::commands::{DecideModel, SubmitStep};
-use coordinator_core::state::{Command, Event, State, run_ledger_rows};
+use coordinator_core::commands::{Command, DecideModel, SubmitStep};
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::pipelines::{ModelDecision, Pipeline};
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::{Event, State};
 use platform_proto::http::{
     CacheCandidates, EndedSteps, Lineage, ModelDecisionRequest, ModelDecisionView, PipelineList,
     PipelineView, StepRequest, StepView,
 };
+use platform_spec::{INTEGRITY_LEVEL, LedgerRow, ModelName, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;

@@ -4,9 +4,11 @@ use super::auth::Call;
 use super::convert;
 use super::error::ApiError;
 use axum::Json;
-use coordinator_core::model::{RunId, RunPhase};
-use coordinator_core::scheduler::{self, Tier};
+use coordinator_core::runs::RunPhase;
+use coordinator_scheduler::explain;
+use coordinator_scheduler::explain::Tier;
 use platform_proto::http::{QueueSummary, QueuedRun};
+use platform_spec::RunId;
 
 /// Each explanation examines every node.
 const MAX_EXPLAINED: usize = 50;
@@ -25,8 +27,8 @@ pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, Ap
     let explain = |id: &RunId| {
         app.driver.read(|state| {
             let run = state.runs().get(id)?;
-            let waiting = scheduler::held(state, run, now_us);
-            let waiting = waiting.unwrap_or_else(|| scheduler::explain(state, run));
+            let waiting = explain::held(state, run, now_us);
+            let waiting = waiting.unwrap_or_else(|| explain::explain(state, run));
             let summary = match waiting.tier {
                 Tier::NotWaiting => return None,
                 // Only a trial plan could promise the start, and that is too slow for a list.

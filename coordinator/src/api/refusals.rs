@@ -4,8 +4,8 @@
 use super::App;
 use super::auth::Identity;
 use crate::leader::decisions::keep;
-use coordinator_core::policy::Refusal;
-use coordinator_core::scheduler::decisions::of_refusal;
+use coordinator_admission::Refusal;
+use coordinator_scheduler::decisions::of_refusal;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 

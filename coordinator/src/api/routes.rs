@@ -5,10 +5,11 @@ use super::convert_deployments::route_table;
 use super::error::ApiError;
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_core::model::{Role, RunId};
+use coordinator_admission::policy::Role;
 use platform_proto::http::{
     REPLICA_END_WAIT_MS, ROUTES_WAIT_MS, ReplicaEnd, RouteTable, TrafficReport,
 };
+use platform_spec::RunId;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::openapi::handlers::Described;
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::MethodFilter;
-use coordinator_core::model::Role;
+use coordinator_admission::policy::Role;
 
 /// Who may call an operation. Handlers enforce it, and a test asks each operation as every role.
 #[derive(Debug, Clone, Copy, PartialEq)]

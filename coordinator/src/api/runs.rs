@@ -9,18 +9,21 @@ use super::{
 };
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_core::model::{
-    ArrayRequest, CHECKPOINTS_LEVEL, FIRST_NODE_LEVEL, Role, Run, RunId, RunPhase, Submission,
-    TenantName, WorkloadSpec,
-};
-use coordinator_core::policy::{Refusal, RefusalKind};
-use coordinator_core::scheduler::{self, Start, Tier};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, State as Replicated};
+use coordinator_admission::policy::Role;
+use coordinator_admission::workload::{ArrayRequest, Submission, WorkloadSpec};
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::{Event, State as Replicated};
+use coordinator_scheduler::explain;
+use coordinator_scheduler::explain::Tier;
+use coordinator_scheduler::forecast::Start;
 use platform_proto::http::{
     CancelRequest, Explanation, JustifyRequest, RunList, RunSpec, RunView, SubmitRequest,
     SubmitResponse,
 };
+use platform_spec::{CHECKPOINTS_LEVEL, FIRST_NODE_LEVEL, RunId, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -202,9 +205,9 @@ async fn plan(
                 (admitted, Some(elements.len()))
             }
         };
-        let waiting = scheduler::explain_spec(state, &admitted.spec, &tenant);
+        let waiting = explain::explain_spec(state, &admitted.spec, &tenant);
         // Count the queue of the pool in which it would start: runs ahead of it in other pools do not delay it.
-        let pool = scheduler::pool_with_room(state, &admitted.spec, &tenant);
+        let pool = explain::pool_with_room(state, &admitted.spec, &tenant);
         let there = pool.map(|pool| admitted.spec.in_pool(pool));
         let asked = there.as_ref().unwrap_or(&admitted.spec);
         let ahead = state.would_wait_behind(asked, &tenant, &identity.user);
@@ -433,7 +436,7 @@ pub async fn explain(
         let now_us = crate::now_us();
         // Use the clock: the state's time stands still while nothing changes.
         let mut waiting =
-            scheduler::held(state, run, now_us).unwrap_or_else(|| scheduler::explain(state, run));
+            explain::held(state, run, now_us).unwrap_or_else(|| explain::explain(state, run));
         if let Some(outlook) = &outlook {
             waiting = waiting.beside(outlook);
         }

@@ -7,13 +7,15 @@ use super::idempotency::IdempotencyKey;
 use crate::cron::Calendar;
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_core::model::{LEADER, Role, Schedule, ScheduleEntry, ScheduleName, TenantName};
-use coordinator_core::state::commands::{ChangeSchedule, ScheduleChange, SetSchedule};
-use coordinator_core::state::{Command, ScheduleKey, State};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{ChangeSchedule, Command, ScheduleChange, SetSchedule};
+use coordinator_core::schedules::{Schedule, ScheduleEntry, ScheduleKey};
+use coordinator_core::state::State;
 use platform_proto::http::{
     AlertList, AlertView, ScheduleChangeRequest, ScheduleEntryView, ScheduleList, ScheduleRequest,
     ScheduleView,
 };
+use platform_spec::{LEADER, ScheduleName, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

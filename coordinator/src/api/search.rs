@@ -7,13 +7,16 @@ use super::auth::{Call, Identity};
 use super::error::ApiError;
 use super::{App, arrays, convert, runs, tracking};
 use axum::Json;
-use coordinator_core::model::{Parameter, Run, RunId, RunPhase};
-use coordinator_core::state::{State, run_ledger_rows};
+use coordinator_admission::workload::Parameter;
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::State;
 use coordinator_tracking::search::{
     Candidate, Cell, Entity, Field, Filter, Grammar, Kind, Order, RUNS, RunSearch, compare,
     plain_param,
 };
 use platform_proto::http::{FromBooks, RunMatch, RunMatches, RunSearchRequest};
+use platform_spec::RunId;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::LazyLock;

@@ -5,10 +5,13 @@ use super::error::ApiError;
 use super::idempotency::IdempotencyKey;
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{LONGEST_SECRET_BYTES, Role, Secret, TenantName};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State as Replicated};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::secrets::{LONGEST_SECRET_BYTES, Secret};
+use coordinator_core::state::State as Replicated;
 use platform_proto::http::{SecretList, SecretRequest, SecretView};
+use platform_spec::TenantName;
 
 fn view(tenant: &TenantName, name: &str, secret: &Secret) -> SecretView {
     SecretView {

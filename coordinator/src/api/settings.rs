@@ -6,15 +6,20 @@ use super::idempotency::IdempotencyKey;
 use super::{App, convert};
 use axum::Json;
 use axum::extract::{Path, State};
-use coordinator_core::model::{Exception, Pool, PoolName, PoolOrder, Role, TenantName};
-use coordinator_core::scheduler;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, ParentChange, QuotaChange, State as Replicated};
+use coordinator_admission::policy::{Pool, PoolOrder, Role};
+use coordinator_admission::quotas::Exception;
+use coordinator_admission::runs;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange, QuotaChange};
+use coordinator_core::nodes::Node;
+use coordinator_core::state::State as Replicated;
+use coordinator_scheduler::forecast;
 use platform_proto::http::{
     ExceptionRequest, ExceptionView, PolicyTest, PolicyTested, PolicyView, PoolList, PoolRequest,
     PoolView, QuotaList, QuotaRequest, QuotaView, RefusedUnderPolicy, TenantChange, TenantList,
     TenantRequest, TenantView, Whoami,
 };
+use platform_spec::{PoolName, TenantName};
 use std::collections::BTreeMap;
 
 /// Most runs that one test of a policy checks: it takes a few milliseconds, in which no change is applied.
@@ -24,10 +29,7 @@ const MOST_REHEARSED: usize = 10_000;
 pub async fn whoami(Call { app, identity }: Call) -> Json<Whoami> {
     let (simulated, currency) = app.driver.read(|state| {
         (
-            state
-                .nodes()
-                .values()
-                .any(coordinator_core::model::Node::is_simulated),
+            state.nodes().values().any(Node::is_simulated),
             state.policy().currency.clone(),
         )
     });
@@ -241,7 +243,7 @@ pub async fn set_quota(
         })?;
         let now_us = crate::now_us().max(copy.time_us());
         let preempts = tokio::task::spawn_blocking(move || {
-            scheduler::preempted_by(copy, now_us, &Command::SetQuota(change))
+            forecast::preempted_by(copy, now_us, &Command::SetQuota(change))
         })
         .await
         .map_err(|_| ApiError::unavailable("the trial of the change did not end well"))?;
@@ -330,7 +332,7 @@ pub async fn set_pool(
     app.propose(&identity, key.checked()?, command).await?;
     app.driver.read(|state| match state.pools().get(&pool) {
         Some(pool) => Ok(Json(pool_view(state, pool))),
-        None => Err(coordinator_core::policy::unknown_pool(pool.as_str(), state.pools()).into()),
+        None => Err(runs::unknown_pool(pool.as_str(), state.pools()).into()),
     })
 }
 

@@ -5,15 +5,17 @@ use super::error::ApiError;
 use super::idempotency::IdempotencyKey;
 use crate::sign_on::Sealed;
 use axum::Json;
-use coordinator_core::model::{Account, GroupRule, Role, SignOnSettings, TenantName, UserName};
-use coordinator_core::policy::Refusal;
-use coordinator_core::state::commands::{EndAccess, LinkAccount, SetSignOn};
-use coordinator_core::state::{Command, State};
+use coordinator_admission::Refusal;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{Command, EndAccess, LinkAccount, SetSignOn};
+use coordinator_core::sso::{Account, GroupRule, SignOnSettings};
+use coordinator_core::state::State;
 use coordinator_sign_on::{check_issuer, check_public_url};
 use platform_proto::http::{
     AccountLink, AccountList, AccountRevocation, AccountView, GroupMapping, SignOnChange,
     SignOnChanged, SignOnPolicy,
 };
+use platform_spec::{TenantName, UserName};
 
 const LONGEST_CLIENT_SECRET_BYTES: usize = 4096;
 

@@ -7,11 +7,12 @@ use super::lines::Octets;
 use axum::Json;
 use axum::body::Body;
 use axum::http::StatusCode;
-use coordinator_core::model::{INTEGRITY_LEVEL, Role};
+use coordinator_admission::policy::Role;
 use coordinator_replica::GroupStatus;
 use coordinator_replica::files::{RemovalRisk, write_quorum};
 use coordinator_tracking::{DiskSpace, hex};
 use platform_proto::http::{BackupContents, CoordinatorDisk, FileStoreView, StorageView};
+use platform_spec::INTEGRITY_LEVEL;
 use std::collections::BTreeSet;
 
 /// Requests to the other coordinators would only run into a timeout.

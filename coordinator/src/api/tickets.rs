@@ -7,7 +7,7 @@
 use super::error::ApiError;
 use crate::sign_on::{Sealed, SignOnClient};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use coordinator_core::model::SignOnSettings;
+use coordinator_core::sso::SignOnSettings;
 use coordinator_sign_on::CodeSecrets;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

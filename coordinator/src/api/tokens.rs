@@ -7,11 +7,13 @@ use super::idempotency::IdempotencyKey;
 use crate::secrets::{hash_secret, token_id, token_secret};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{
-    DEPLOYMENTS_LEVEL, Grantor, INTEGRITY_LEVEL, Role, TenantName, Token, UserName,
-};
-use coordinator_core::state::{Command, State, commands};
+use coordinator_admission::policy::Role;
+use coordinator_core::access::{Grantor, Token};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::State;
 use platform_proto::http::{TokenCreated, TokenList, TokenRenewal, TokenRequest, TokenView};
+use platform_spec::{DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, TenantName, UserName};
 
 /// How long access tokens hold unless somebody says otherwise.
 const DEFAULT_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;

@@ -7,7 +7,8 @@ use super::{App, unsent};
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query};
-use coordinator_core::model::{ArrayId, MemberEnd, Role, RunId, RunPhase};
+use coordinator_admission::policy::Role;
+use coordinator_core::runs::{MemberEnd, RunPhase};
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking as store;
 use coordinator_tracking::TrackingError;
@@ -16,6 +17,7 @@ use platform_proto::http::{
     ArtifactView, FromBooks, JournalAnswer, MetricLatest, MetricPoint, MetricSeries, ModelList,
     ModelVersionView, ModelView, Progress, RecordResult, TrackedList, TrackedRun,
 };
+use platform_spec::{ArrayId, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -3,9 +3,11 @@
 
 use super::App;
 use super::error::ApiError;
-use coordinator_core::model::{MemberKey, Node, NodeName, Run, RunId, RunPhase};
+use coordinator_core::nodes::Node;
+use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
 use platform_proto::http::UnsentView;
+use platform_spec::{MemberKey, NodeName, RunId};
 use std::time::Duration;
 
 /// Most runs have sent everything within seconds.

@@ -6,9 +6,9 @@ use super::cost::{self, CostQuery};
 use super::error::ApiError;
 use axum::Json;
 use axum::extract::Query;
-use coordinator_core::model::{LedgerRow, RunId, TenantName};
 use coordinator_tracking::{CostReport, CostTotal};
 use platform_proto::http::{FromBooks, GpuCost, WasteReport, WasteRow};
+use platform_spec::{LedgerRow, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// GET /v1/cost/waste. It covers the same tenants as the cost report.

@@ -5,11 +5,11 @@
 use super::{Blobs, Fetched, scrub};
 use crate::driver::DriverHandle;
 use crate::peers::inventory;
-use coordinator_core::model::INTEGRITY_LEVEL;
 use coordinator_replica::files::{FileId, Health, Survey};
 use coordinator_tracking::{DiskSpace, Tracking, TrackingError, blob_id, hex};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use platform_spec::INTEGRITY_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};

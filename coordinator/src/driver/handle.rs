@@ -2,7 +2,8 @@
 
 use super::gathering::Gatherings;
 use crate::storage::{Past, Received, StoreError};
-use coordinator_core::state::{Command, Event, State};
+use coordinator_core::commands::Command;
+use coordinator_core::state::{Event, State};
 use coordinator_replica::{GroupStatus, MembershipChange, ProposalRefused, Role};
 use raft::eraftpb::{Message, SnapshotMetadata};
 use std::fs::File;

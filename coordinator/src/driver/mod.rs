@@ -16,7 +16,7 @@ pub use config::{Clock, DriverConfig};
 pub use handle::{Applied, DriverHandle, ProposeError};
 
 use crate::storage::{Past, Store, StoreError};
-use coordinator_core::state::Entry;
+use coordinator_core::commands::Entry;
 use coordinator_replica::{Input, Replica, Role};
 use gathering::Gatherings;
 use handle::{Proposal, Waiting, Wake};

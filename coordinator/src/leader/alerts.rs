@@ -5,11 +5,12 @@
 
 use super::LEADER;
 use crate::driver::DriverHandle;
-use coordinator_core::model::{HEALTH_LEVEL, ModelName, PIPELINES_LEVEL, ReleasePhase, RunId};
-use coordinator_core::policy::accuracy::{self, Measured};
-use coordinator_core::state::commands::{NoteAccuracy, NoteDrift};
-use coordinator_core::state::{Command, State};
+use coordinator_core::commands::{Command, NoteAccuracy, NoteDrift};
+use coordinator_core::deployments::ReleasePhase;
+use coordinator_core::state::State;
+use coordinator_scheduler::monitors::accuracy::{self, Measured};
 use coordinator_tracking::Tracking;
+use platform_spec::{HEALTH_LEVEL, ModelName, PIPELINES_LEVEL, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

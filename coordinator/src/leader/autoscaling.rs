@@ -6,10 +6,11 @@ use super::LEADER;
 use crate::driver::DriverHandle;
 use crate::sessions::Hub;
 use crate::traffic::Traffic;
-use coordinator_core::model::{DeviceId, ModelName, NodeName};
-use coordinator_core::policy::autoscale::{Bounds, Load, Scaler};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::State;
+use coordinator_scheduler::monitors::autoscale::{Bounds, Load, Scaler};
+use platform_spec::{DeviceId, ModelName, NodeName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 
 use super::LEADER;
 use crate::driver::DriverHandle;
-use coordinator_core::state::Command;
+use coordinator_core::commands::Command;
 use std::time::Duration;
 
 /// Prices and budgets speak of days; a reader of a report does not see half a second.

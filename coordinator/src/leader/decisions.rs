@@ -3,10 +3,10 @@
 
 use super::LEADER;
 use crate::driver::DriverHandle;
-use coordinator_core::model::Decision;
-use coordinator_core::scheduler::decisions::Fronts;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_scheduler::decisions::Fronts;
+use platform_spec::Decision;
 use std::time::Duration;
 
 /// Between two looks: who waits for less was not kept waiting.

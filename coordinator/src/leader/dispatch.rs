@@ -6,9 +6,10 @@
 use crate::convert_agent::{assignment, key_to_proto};
 use crate::driver::DriverHandle;
 use crate::sessions::Hub;
-use coordinator_core::model::{MemberKey, MemberPhase, NodeName, Run, RunId};
+use coordinator_core::runs::{MemberPhase, Run};
 use coordinator_core::state::{Event, State};
 use platform_proto::agent::Desired;
+use platform_spec::{MemberKey, NodeName, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::broadcast::error::RecvError;
 

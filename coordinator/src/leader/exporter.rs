@@ -3,10 +3,10 @@
 
 use super::LEADER;
 use crate::driver::DriverHandle;
-use coordinator_core::model::OutboxRecord;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
 use coordinator_tracking::Tracking;
+use platform_spec::OutboxRecord;
 use std::time::Duration;
 
 /// Records in one transaction.

@@ -6,9 +6,9 @@
 use super::LEADER;
 use crate::driver::DriverHandle;
 use crate::sessions::Hub;
-use coordinator_core::scheduler::IdleWatch;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_scheduler::monitors::idle::IdleWatch;
 use std::time::Duration;
 
 /// Agents read their devices every ten seconds; simulated readings come twice a second.

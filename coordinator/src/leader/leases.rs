@@ -6,9 +6,11 @@
 use super::LEADER;
 use crate::driver::DriverHandle;
 use crate::sessions::Hub;
-use coordinator_core::model::{NodeCondition, NodeName, RESULTS_LEVEL, TRUE_END_LEVEL};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::nodes::NodeCondition;
+use coordinator_core::state::State;
+use platform_spec::{NodeName, RESULTS_LEVEL, TRUE_END_LEVEL};
 use std::time::{Duration, Instant};
 
 /// Past its lease a node is given this much more: its agent stops what it must at the lease's end

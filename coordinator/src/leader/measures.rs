@@ -5,10 +5,10 @@
 
 use super::LEADER;
 use crate::driver::DriverHandle;
-use coordinator_core::model::{ModelName, RunId};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
 use coordinator_tracking::Tracking;
+use platform_spec::{ModelName, RunId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

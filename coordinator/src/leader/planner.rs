@@ -4,9 +4,9 @@
 use super::LEADER;
 use super::decisions::keep;
 use crate::driver::DriverHandle;
-use coordinator_core::scheduler::{Plan, Planner, decisions};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::Event;
+use coordinator_scheduler::{Plan, Planner, decisions};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 

@@ -4,10 +4,11 @@
 use super::LEADER;
 use crate::driver::DriverHandle;
 use crate::sign_on::{Sealed, SignOnClient, profile};
-use coordinator_core::model::{Account, UserName};
-use coordinator_core::state::commands::{EndAccess, RenewAccount};
-use coordinator_core::state::{Command, State};
+use coordinator_core::commands::{Command, EndAccess, RenewAccount};
+use coordinator_core::sso::Account;
+use coordinator_core::state::State;
 use futures::StreamExt as _;
+use platform_spec::UserName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

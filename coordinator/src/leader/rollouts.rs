@@ -6,10 +6,12 @@
 use super::LEADER;
 use crate::driver::DriverHandle;
 use crate::traffic::Traffic;
-use coordinator_core::model::{ModelName, ReleasePhase};
-use coordinator_core::policy::canary::{Answered, judge, judge_by_time};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::deployments::ReleasePhase;
+use coordinator_core::state::State;
+use coordinator_scheduler::monitors::canary::{Answered, judge, judge_by_time};
+use platform_spec::ModelName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -3,9 +3,9 @@
 
 use super::LEADER;
 use crate::driver::DriverHandle;
-use coordinator_core::model::{FEATURE_LEVEL, RULES_LEVEL};
-use coordinator_core::state::commands::AdoptRules;
-use coordinator_core::state::{Command, State};
+use coordinator_core::commands::{AdoptRules, Command};
+use coordinator_core::state::State;
+use platform_spec::{FEATURE_LEVEL, RULES_LEVEL};
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -46,8 +46,7 @@ fn due(state: &State) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::state::Entry;
-    use coordinator_core::state::commands::{FoundCluster, SetCoordinator};
+    use coordinator_core::commands::{Entry, FoundCluster, SetCoordinator};
 
     #[test]
     fn the_rules_follow_the_oldest_program_and_are_adopted_once() {

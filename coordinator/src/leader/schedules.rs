@@ -3,14 +3,14 @@
 use super::LEADER;
 use crate::cron::Calendar;
 use crate::driver::DriverHandle;
-use coordinator_core::model::{
-    FINGERPRINT_TAG, PEOPLE_LEVEL, RunId, RunOutcome, RunPhase, Schedule,
+use coordinator_core::commands::{
+    ChangeSchedule, CheckData, Command, NoteFingerprint, NoteTimes, ScheduleChange, StartScheduled,
 };
-use coordinator_core::state::commands::{
-    ChangeSchedule, CheckData, NoteFingerprint, NoteTimes, ScheduleChange, StartScheduled,
-};
-use coordinator_core::state::{Command, ScheduleKey, State};
+use coordinator_core::runs::{RunOutcome, RunPhase};
+use coordinator_core::schedules::{FINGERPRINT_TAG, Schedule, ScheduleKey};
+use coordinator_core::state::State;
 use coordinator_tracking::Tracking;
+use platform_spec::{PEOPLE_LEVEL, RunId};
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);

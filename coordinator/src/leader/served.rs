@@ -4,10 +4,10 @@
 use super::LEADER;
 use crate::driver::DriverHandle;
 use crate::traffic::Traffic;
-use coordinator_core::model::{ModelName, TrafficRow};
-use coordinator_core::policy::canary::Answered;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_scheduler::monitors::canary::Answered;
+use platform_spec::{ModelName, TrafficRow};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,10 +4,12 @@ use super::LEADER;
 use crate::convert_agent::key_from_proto;
 use crate::driver::DriverHandle;
 use crate::sessions::Hub;
-use coordinator_core::model::{Run, RunId};
-use coordinator_core::scheduler::stalls::{self, Activity};
-use coordinator_core::state::Command;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::Run;
+use coordinator_scheduler::monitors::stalls;
+use coordinator_scheduler::monitors::stalls::Activity;
 use coordinator_tracking::Tracking;
+use platform_spec::RunId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -7,14 +7,15 @@ use super::LEADER;
 use crate::driver::DriverHandle;
 use crate::support::newcomers::{self, Person};
 use crate::support::{WEEK_US, friction, requests};
-use coordinator_core::model::{
-    Audience, EndKind, MemberEnd, PEOPLE_LEVEL, Release, ReleasePhase, ReleaseStep, Role, RunId,
-    RunOutcome, RunPhase, Topic, UserName,
-};
-use coordinator_core::state::commands::{ChangeSupport, Notify};
-use coordinator_core::state::{Command, State};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{ChangeSupport, Command, Notify};
+use coordinator_core::deployments::{Release, ReleasePhase, ReleaseStep};
+use coordinator_core::notifications::{Audience, Topic};
+use coordinator_core::runs::{EndKind, MemberEnd, RunOutcome, RunPhase};
+use coordinator_core::state::State;
 use coordinator_reports::friction::{FrictionCause, FrictionEvent};
 use coordinator_tracking::Tracking;
+use platform_spec::{PEOPLE_LEVEL, RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use crate::listener::Caller;
 use crate::storage::{Disk, Incoming, Received, StoreError};
 use axum::extract::ConnectInfo;
 use bytes::Bytes;
-use coordinator_core::model::Holder;
+use coordinator_core::cluster::Holder;
 use coordinator_tracking::{BlobError, BlobStore};
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};

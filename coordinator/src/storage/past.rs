@@ -2,7 +2,8 @@
 //! was made on, without a copy of it kept. What lies before the snapshot is gone, and that is said.
 
 use super::{REPLAY_CHUNK_ENTRIES, Snapshotter, StoreError, fetch, snapshots};
-use coordinator_core::state::{Entry, State};
+use coordinator_core::commands::Entry;
+use coordinator_core::state::State;
 use coordinator_replica::decode_entry;
 use raft::eraftpb::EntryType;
 

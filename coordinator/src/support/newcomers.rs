@@ -1,8 +1,9 @@
 //! Who is new on the platform, and which volunteer becomes their buddy.
 
-use coordinator_core::model::{Role, TenantName, UserName};
+use coordinator_admission::policy::Role;
 use coordinator_core::state::State;
-use coordinator_core::state::commands::Support;
+use coordinator_core::support::Support;
+use platform_spec::{TenantName, UserName};
 use std::collections::BTreeMap;
 
 /// How long somebody counts as new.
@@ -104,7 +105,7 @@ pub fn choose<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::state::commands::Buddy;
+    use coordinator_core::support::Buddy;
 
     const NOW_US: u64 = 10 * NEW_US;
 

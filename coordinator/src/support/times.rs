@@ -1,10 +1,10 @@
 //! When the events of the calendar take place, and which one is announced.
 
 use super::WEEK_US;
-use coordinator_core::model::{CalendarEntry, Repeat};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
+use platform_spec::{CalendarEntry, Repeat};
 
 /// The start of an entry's current or next occurrence. `None`: it is over, or its dates cannot be read.
 pub fn next_us(entry: &CalendarEntry, zone: &TimeZone, now_us: u64) -> Option<u64> {
@@ -71,7 +71,7 @@ pub fn announced(coming: &[(u64, u64)], last: Option<u64>, now_us: u64) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::model::CalendarKind;
+    use platform_spec::CalendarKind;
 
     #[test]
     fn an_event_repeats_at_its_local_time_until_its_last_day() {

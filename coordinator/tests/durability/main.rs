@@ -4,10 +4,11 @@ mod disks;
 
 use coordinator::driver::{DriverConfig, DriverHandle, DriverThread, ProposeError, start};
 use coordinator::storage::StoreError;
-use coordinator_core::model::TenantName;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::Event;
 use platform_e2e::{Answer, Load};
+use platform_spec::TenantName;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -8,9 +8,10 @@ use crate::fit::Ask;
 use crate::preemptors::{Claims, judge_kept_room};
 use crate::quota_tree::Tree;
 use crate::{Violation, ordering};
-use coordinator_core::model::{NodeName, PoolName, Run, RunId, RunPhase, TenantName};
-use coordinator_core::scheduler::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
+use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
+use coordinator_scheduler::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
+use platform_spec::{NodeName, PoolName, RunId, TenantName};
 use std::collections::BTreeSet;
 
 /// Judges what still waits after the plan.

@@ -4,8 +4,9 @@ use crate::Violation;
 use crate::allocations::Books;
 use crate::fit::Ask;
 use crate::quota_tree::{Standing, Tree};
-use coordinator_core::model::{Run, TenantName};
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use platform_spec::TenantName;
 
 /// Whether a run may hold what it asks, by `used` for guarantees and ceilings and by `granted` for
 /// what is kept; and if it may, whether it borrows.

@@ -2,10 +2,13 @@
 
 use crate::allocations::{Books, Holding};
 use crate::quota_tree::Tree;
-use coordinator_core::model::{
-    DeviceDescription, Node, NodeName, Policy, PoolName, Run, WorkloadSpec,
-};
+use coordinator_admission::DeviceDescription;
+use coordinator_admission::policy::Policy;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::nodes::Node;
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use platform_spec::{NodeName, PoolName};
 
 /// What one member asks of a node.
 #[derive(Debug, Clone)]

@@ -30,9 +30,9 @@ mod violation;
 pub use violation::Violation;
 
 use allocations::Books;
-use coordinator_core::model::Run;
-use coordinator_core::scheduler::Plan;
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use coordinator_scheduler::Plan;
 use preemptors::Claims;
 
 /// Everything that is wrong with a plan made for this state at this time; empty: it is right.

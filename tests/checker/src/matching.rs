@@ -1,7 +1,7 @@
 //! Who finds a node of its own, when several want the same: each member has a seat, and an augmenting path
 //! finds it a node by moving others along.
 
-use coordinator_core::model::NodeName;
+use platform_spec::NodeName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The members that have found a node.

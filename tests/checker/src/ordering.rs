@@ -3,8 +3,11 @@
 
 use crate::Violation;
 use crate::allocations::Placed;
-use coordinator_core::model::{PoolName, PoolOrder, Run};
+use coordinator_admission::policy::PoolOrder;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use platform_spec::PoolName;
 
 /// Judges whether somebody was placed in a pool before a run that has found no room there and stands
 /// before them.
@@ -43,7 +46,7 @@ fn stands_before(state: &State, pool: &PoolName, run: &Run, other: &Run) -> bool
 /// Whether wherever and whenever the other may start, the run might have instead.
 fn asks_no_more(run: &Run, other: &Run) -> bool {
     let (a, b) = (&run.spec, &other.spec);
-    let gpus = |spec: &coordinator_core::model::WorkloadSpec| match spec.gpu_share_milli {
+    let gpus = |spec: &WorkloadSpec| match spec.gpu_share_milli {
         Some(_) => 1,
         None => spec.gpus.unwrap_or(0),
     };

@@ -5,9 +5,12 @@ use crate::eligibility::why_not;
 use crate::fit::Ask;
 use crate::preemptors::Claims;
 use crate::{Violation, topology};
-use coordinator_core::model::{DeviceDescription, Run, RunPhase, TenantName};
-use coordinator_core::scheduler::Plan;
-use coordinator_core::state::{Placement, State};
+use coordinator_admission::DeviceDescription;
+use coordinator_core::placement::Placement;
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::State;
+use coordinator_scheduler::Plan;
+use platform_spec::TenantName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Which of its run's pools a placement is in, by its first node; the first where it is in none of them.

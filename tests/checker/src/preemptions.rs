@@ -8,9 +8,11 @@ use crate::matching::Seats;
 use crate::preemptors::Claims;
 use crate::quota_tree::Tree;
 use crate::{Violation, time_sharing};
-use coordinator_core::model::{NodeName, Run, RunId, RunPhase, TenantName};
-use coordinator_core::scheduler::Plan;
-use coordinator_core::state::{Preemption, State};
+use coordinator_core::placement::Preemption;
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::State;
+use coordinator_scheduler::Plan;
+use platform_spec::{NodeName, RunId, TenantName};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,8 +10,10 @@ use crate::eligibility::why_not;
 use crate::fit::Ask;
 use crate::matching::Seats;
 use crate::quota_tree::Tree;
-use coordinator_core::model::{DeviceDescription, NodeName, Run, RunId, RunPhase, TenantName};
+use coordinator_admission::DeviceDescription;
+use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
+use platform_spec::{NodeName, RunId, TenantName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

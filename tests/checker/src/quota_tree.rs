@@ -1,6 +1,7 @@
 //! The quota tree's promises, computed anew: guarantees, ceilings, what is lent, who takes back.
 
-use coordinator_core::model::{PoolName, Quota, Tenant, TenantName};
+use coordinator_admission::quotas::{Quota, Tenant};
+use platform_spec::{PoolName, TenantName};
 use std::collections::BTreeMap;
 
 /// What tenants hold, themselves and all below them.

@@ -9,9 +9,14 @@
 use crate::Violation;
 use crate::allocations::Books;
 use crate::fit::Ask;
-use coordinator_core::model::{DeviceDescription, Node, Run, RunId, RunPhase};
-use coordinator_core::scheduler::{Plan, Reservation};
-use coordinator_core::state::{MemberPlacement, State};
+use coordinator_admission::DeviceDescription;
+use coordinator_core::nodes::Node;
+use coordinator_core::placement::MemberPlacement;
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::State;
+use coordinator_scheduler::Plan;
+use coordinator_scheduler::backfill::Reservation;
+use platform_spec::RunId;
 use std::collections::BTreeSet;
 
 /// What beginning may take, and what ending may, in microseconds.

@@ -1,7 +1,8 @@
 //! Where a pool takes those first that have had the least, runs share time: who has passed into a later level gives way
 //! to who waits in an earlier one.
 
-use coordinator_core::model::{Attempt, PoolOrder, Run};
+use coordinator_admission::policy::PoolOrder;
+use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
 use std::cmp::Ordering;
 

@@ -4,9 +4,13 @@
 use crate::Violation;
 use crate::allocations::Books;
 use crate::fit::Ask;
-use coordinator_core::model::{DeviceDescription, Node, NodeName, Run};
-use coordinator_core::scheduler::Reservation;
-use coordinator_core::state::{MemberPlacement, Placement, State};
+use coordinator_admission::DeviceDescription;
+use coordinator_core::nodes::Node;
+use coordinator_core::placement::{MemberPlacement, Placement};
+use coordinator_core::runs::Run;
+use coordinator_core::state::State;
+use coordinator_scheduler::backfill::Reservation;
+use platform_spec::NodeName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Judges one placement beside what is held before it. Where devices are kept for others, or may be, what a

@@ -1,6 +1,6 @@
 //! What can be wrong with a plan, with the numbers that show it.
 
-use coordinator_core::model::{DeviceId, NodeName, PoolName, RunId, TenantName};
+use platform_spec::{DeviceId, NodeName, PoolName, RunId, TenantName};
 
 /// One thing that is wrong with a plan. Amounts of devices are in thousandths, memory in MiB.
 #[derive(Debug, Clone, PartialEq, Eq)]

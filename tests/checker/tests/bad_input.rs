@@ -3,16 +3,14 @@
 //! Circles in the tree, quotas above the pool, limits below quotas, absurd sizes and gangs larger than
 //! any cluster are refused where they are set or submitted: the tests of `state` hold those.
 
-#[path = "../../../coordinator/core/src/fixtures.rs"]
-#[allow(dead_code, reason = "the other tests use the rest")]
-mod fixtures;
-
-use coordinator_core::model::*;
-use coordinator_core::scheduler::{Plan, Planner, plan};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, Event, State};
-use fixtures::*;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{self, Command, Entry};
+use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::*;
+use coordinator_scheduler::{Plan, Planner, explain, plan};
 use platform_checker::judge;
+use platform_spec::RunId;
 
 const MINUTE_US: u64 = 60_000_000;
 const MANY: u64 = 200_000;
@@ -71,7 +69,7 @@ fn runs_that_wait_for_a_model_that_is_renamed_wait_and_are_told_why() {
     world.join(describe("node-1", "default", "2xA100SXM-80G"));
     world.end(held, 0, EndKind::Exited { code: 0 });
     assert!(right_plan(&world).is_empty(), "it asked for another");
-    let explained = coordinator_core::scheduler::explain(&world.state, world.run(waits));
+    let explained = explain::explain(&world.state, world.run(waits));
     assert_eq!(explained.reasons, ["1 of 1 nodes: model mismatch"]);
     let refused = world.refuse(submit(of_model("A100-80G")));
     assert_eq!(refused.allowed.as_deref(), Some("A100SXM-80G"));

@@ -1,16 +1,14 @@
 //! How long anybody waits when everybody obeys: owners for what they lent, large gangs behind small
 //! runs, and nobody for a neighbour's long queue. Time is played through event by event.
 
-#[path = "../../../coordinator/core/src/fixtures.rs"]
-#[allow(dead_code, reason = "the other tests use the rest")]
-mod fixtures;
-
-use coordinator_core::model::*;
-use coordinator_core::scheduler::plan;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
-use fixtures::*;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::{EndKind, MemberPhase, Run};
+use coordinator_fixtures::*;
+use coordinator_scheduler::plan;
 use platform_checker::judge;
+use platform_spec::RunId;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

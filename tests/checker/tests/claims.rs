@@ -1,14 +1,12 @@
 //! Where several claim at once: what the rules promise each of them beside the others, and what they do not.
 
-#[path = "../../../coordinator/core/src/fixtures.rs"]
-#[allow(dead_code, reason = "the other tests use the rest")]
-mod fixtures;
-
-use coordinator_core::model::*;
-use coordinator_core::scheduler::{Plan, plan};
-use coordinator_core::state::{Command, QuotaChange};
-use fixtures::*;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use coordinator_scheduler::{Plan, plan};
 use platform_checker::{Violation, judge};
+use platform_spec::RunId;
 
 const MINUTE_US: u64 = 60_000_000;
 

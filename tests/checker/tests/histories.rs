@@ -4,16 +4,18 @@
 //! Others are explored with: PROPTEST_RNG_SEED=7 PROPTEST_CASES=2000 cargo test --package
 //! platform-checker --test histories
 
-#[path = "../../../coordinator/core/src/fixtures.rs"]
-#[allow(dead_code, reason = "the other tests use the rest")]
-mod fixtures;
-
-use coordinator_core::model::*;
-use coordinator_core::scheduler::{Planner, plan};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, Event, ParentChange, QuotaChange, State};
-use fixtures::{describe, end, gpus, node_name, pool_name, share, submit, tenant_name};
+use coordinator_admission::NodeDescription;
+use coordinator_admission::policy::{Fault, Policy, PoolOrder};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{self, Command, Entry, MemberReport, ParentChange, QuotaChange};
+use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::{describe, end, gpus, node_name, pool_name, share, submit, tenant_name};
+use coordinator_scheduler::{Planner, plan};
 use platform_checker::judge;
+use platform_spec::{
+    Epoch, FEATURE_LEVEL, LaunchOptions, MemberKey, NodeName, PoolName, TenantName,
+};
 use proptest::prelude::*;
 
 /// Each node of a cluster is one of these; the last are a pool of their own.
@@ -428,7 +430,7 @@ impl History {
         phase: MemberPhase,
         end: Option<MemberEnd>,
     ) {
-        let report = coordinator_core::state::MemberReport {
+        let report = MemberReport {
             key,
             epoch,
             phase,

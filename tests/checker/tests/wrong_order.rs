@@ -1,14 +1,12 @@
 //! The checker finds plans that fit and yet break a promise: of wires and racks, of the order of one
 //! tenant's runs, and of devices that are kept.
 
-#[path = "../../../coordinator/core/src/fixtures.rs"]
-#[allow(dead_code, reason = "the other tests use the rest")]
-mod fixtures;
-
-use coordinator_core::model::*;
-use coordinator_core::scheduler::{Plan, plan};
-use fixtures::*;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::runs::MemberPhase;
+use coordinator_fixtures::*;
+use coordinator_scheduler::{Plan, plan};
 use platform_checker::{Violation, judge};
+use platform_spec::RunId;
 
 const MINUTE_US: u64 = 60_000_000;
 

@@ -2,9 +2,10 @@
 //! simulator that does not find them proves nothing by finding none.
 
 use clap::ValueEnum;
-use coordinator_core::model::PoolName;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, QuotaChange, State};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::state::State;
+use platform_spec::PoolName;
 
 /// One planted defect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

@@ -5,7 +5,8 @@ use crate::state::faults::Fault;
 use crate::state::nodes::{Down, Up};
 use crate::state::users::Answer;
 use crate::world::{Happening, World};
-use coordinator_core::state::{Command, commands};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
 use platform_proto::agent as wire;
 
 impl World {

@@ -4,9 +4,11 @@
 //! Only the word of a user counts here, who asks with a key. Whatever a coordinator does by itself cannot
 //! move a guardrail.
 
-use coordinator_core::model::{BudgetScope, TenantName};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, Event, QuotaChange, State};
+use coordinator_core::budgets::BudgetScope;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, Entry, QuotaChange};
+use coordinator_core::state::{Event, State};
+use platform_spec::TenantName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Lines and budgets as users have set them.

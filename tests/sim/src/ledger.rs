@@ -1,7 +1,7 @@
 //! The tracking store as the exporter sees it: it takes each record once, in order.
 
 use crate::Defect;
-use coordinator_core::model::{OutboxBody, OutboxRecord, TenantName};
+use platform_spec::{OutboxBody, OutboxRecord, TenantName};
 use std::collections::BTreeMap;
 
 /// What has left the replicated state.

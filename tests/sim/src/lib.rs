@@ -14,9 +14,6 @@ mod actors;
 mod defects;
 mod disk;
 mod event_log;
-#[allow(dead_code, reason = "the fixtures serve the tests of several crates")]
-#[path = "../../../coordinator/core/src/fixtures.rs"]
-mod fixtures;
 mod guardrails;
 mod ledger;
 mod network;

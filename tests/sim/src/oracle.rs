@@ -8,10 +8,12 @@
 use crate::guardrails::Guardrails;
 use crate::ledger::Books;
 use agent_core::{GrantedDevice, Key};
-use coordinator_core::model::{MemberPhase, RunId, TenantName};
-use coordinator_core::scheduler::explain;
-use coordinator_core::state::{Command, Entry as Agreed, Event, State};
+use coordinator_core::commands::{Command, Entry as Agreed};
+use coordinator_core::runs::MemberPhase;
+use coordinator_core::state::{Event, State};
 use coordinator_replica::{AppliedEntry, decode_entry};
+use coordinator_scheduler::explain::explain;
+use platform_spec::{RunId, TenantName};
 use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
 use std::fmt;

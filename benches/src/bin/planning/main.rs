@@ -11,12 +11,12 @@ mod cluster;
 
 use anyhow::Context as _;
 use cluster::{Cluster, DEPARTMENTS, ProcessorTime, TEAMS};
-use coordinator_core::model::{PoolName, TenantName, WorkloadSpec};
-use coordinator_core::policy;
-use coordinator_core::scheduler::Plan;
-use coordinator_core::state;
-use coordinator_core::state::commands;
+use coordinator_admission::runs;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_scheduler::Plan;
 use platform_benches::{GPUS_PER_NODE, print};
+use platform_spec::{PoolName, TenantName};
 use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
@@ -77,7 +77,7 @@ fn count_decisions(nodes: usize) -> anyhow::Result<()> {
             break;
         }
         decisions += placements.len();
-        cluster.apply(state::Command::Place(commands::Place { placements }))?;
+        cluster.apply(commands::Command::Place(commands::Place { placements }))?;
     }
     println!("{decisions}");
     Ok(())
@@ -241,7 +241,7 @@ fn never(cluster: &Cluster, nodes: usize) -> anyhow::Result<()> {
             .surroundings(&tenant)
             .map_err(|refusal| anyhow::anyhow!("no surroundings: {}", refusal.message))?;
         let started = ProcessorTime::now();
-        let verdict = policy::resolve(around, spec);
+        let verdict = runs::resolve(around, spec);
         times.push(started.elapsed());
         anyhow::ensure!(verdict.is_err(), "nine GPUs never fit a node of eight");
     }

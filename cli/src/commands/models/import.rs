@@ -72,7 +72,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Import) -> Outcome {
 
 /// Looks at a folder and says what it is, or why it cannot be served.
 fn prepare(folder: &Path, name: &str, asked: Option<Framework>) -> Result<Prepared, Failure> {
-    if !coordinator_core::model::is_name(name) {
+    if !platform_spec::is_name(name) {
         return Err(Failure::usage(format!("{name:?} is not a name of a model")).allowed(
             "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
         ));

@@ -1,10 +1,10 @@
 //! Reads a list of people as spreadsheets and personnel systems export it.
 
 use crate::failure::{Failure, on_path, read_text};
-use coordinator_core::model::UserName;
 use csv::StringRecord;
 use jiff::civil::Date;
 use platform_proto::http::PersonRow;
+use platform_spec::UserName;
 use std::collections::BTreeMap;
 use std::path::Path;
 

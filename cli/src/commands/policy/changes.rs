@@ -7,8 +7,8 @@ use crate::parse::serving::{ServingSetting, serving_setting};
 use crate::parse::{self, Wait};
 use crate::priorities;
 use clap::Args;
-use coordinator_core::model::Zone;
 use platform_proto::http::{PolicyView, PriorityClassView, ScheduledPriceView, TagRule};
+use platform_spec::Zone;
 
 /// What of the policy is changed.
 #[derive(Debug, Clone, Default, PartialEq, Args)]

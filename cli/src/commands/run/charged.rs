@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::output::Printer;
-use coordinator_core::model::PIPELINE_TAG;
+use coordinator_core::pipelines::PIPELINE_TAG;
 use platform_proto::http::{PolicyView, RunSpec, Whoami};
 use std::collections::BTreeMap;
 use std::path::Path;

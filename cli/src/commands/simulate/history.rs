@@ -8,7 +8,8 @@ use crate::output::simulated::{self, Report};
 use crate::output::{Printer, amounts};
 use crate::time_zone;
 use coordinator::history::{array_from_http, read_frame, run_from_http};
-use coordinator_core::model::Array;
+use coordinator_admission::Refusal;
+use coordinator_core::arrays::Array;
 use coordinator_core::state::State;
 use coordinator_simulation::history::{History, Replayed, compare, propose, replay};
 use platform_proto::http::{HistoryPage, Whoami};
@@ -163,7 +164,7 @@ fn refusals(today: &Replayed, proposed: Option<&Replayed>) -> BTreeMap<String, u
     counted
 }
 
-fn refused(refusal: coordinator_core::policy::Refusal) -> Failure {
+fn refused(refusal: Refusal) -> Failure {
     let mut failure = Failure::usage(format!("the proposal is refused: {}", refusal.message));
     failure.body.allowed = refusal.allowed;
     failure.body.hint = refusal.hint;

@@ -2,9 +2,10 @@
 
 use crate::failure::{Failure, read_text};
 use crate::parse;
-use coordinator_core::model::{PoolName, PoolOrder, TenantName};
-use coordinator_core::state::QuotaChange;
+use coordinator_admission::policy::PoolOrder;
+use coordinator_core::commands::QuotaChange;
 use coordinator_simulation::history::{Changes, PoolChange};
+use platform_spec::{InvalidName, PoolName, TenantName};
 use serde::Deserialize;
 use std::path::Path;
 
@@ -69,7 +70,7 @@ fn parse(text: &str) -> Result<Changes, Failure> {
             .hint("see the keys with: platform simulate --help")
     })?;
     let milli = |value: &toml::Value| parse::gpus_milli(&written(value));
-    let named = |error: coordinator_core::model::InvalidName| Failure::usage(error.to_string());
+    let named = |error: InvalidName| Failure::usage(error.to_string());
     let mut changes = Changes::default();
     for line in &proposal.quota {
         changes.lines.push(QuotaChange {

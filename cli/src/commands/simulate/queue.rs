@@ -5,8 +5,8 @@ use crate::failure::{Failure, exit, on_path};
 use crate::output::{Paint, Printer, amounts, tables};
 use crate::parse;
 use clap::{Args, ValueEnum};
-use coordinator_core::model::PoolOrder;
-use coordinator_core::policy::Refusal;
+use coordinator_admission::Refusal;
+use coordinator_admission::policy::PoolOrder;
 use coordinator_simulation::queue::{
     Cluster, PoolSettings, Progress, Report, Trace, simulate, write_schedule,
 };

@@ -3,8 +3,8 @@
 use crate::output::Paint;
 use crate::output::amounts::{money, money_figure};
 use crate::output::tables::{pairs, plain, ranked_table};
-use coordinator_core::model::Zone;
 use platform_proto::http::BudgetView;
+use platform_spec::Zone;
 
 /// Of whom it is.
 fn scope(budget: &BudgetView) -> String {

@@ -4,11 +4,11 @@ use crate::output::Paint;
 use crate::output::amounts::{gpu_hours, money, money_figure};
 use crate::output::sheet::{Cell, Sheet};
 use crate::output::tables::{plain, ranked_table, table};
-use coordinator_core::model::Zone;
 use platform_proto::http::{
     ChargebackReport, ChargebackRow, CostReport, CostRow, PolicyView, PriceHistory, SharedCost,
     exact_amount,
 };
+use platform_spec::Zone;
 
 /// GPU-microseconds in a millionth of a GPU-hour.
 pub(super) const US_PER_MICRO_HOUR: u64 = 3_600;

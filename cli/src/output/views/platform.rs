@@ -7,8 +7,8 @@ use crate::output::amounts::{
 };
 use crate::output::spec::mark;
 use crate::output::tables::{csv_cell, pairs, plain, ranked_table, table};
-use coordinator_core::model::Zone;
 use platform_proto::http::*;
+use platform_spec::Zone;
 use std::collections::BTreeMap;
 
 /// `platform pools list` and `show`.

@@ -5,9 +5,9 @@ use crate::output::Paint;
 use crate::output::amounts::{ago, duration};
 use crate::output::escapes::Strip;
 use crate::output::tables::{indented, pairs, plain, ranked_table, table};
-use coordinator_core::model::Zone;
 use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionReport};
 use platform_proto::http::{BuddyList, CalendarKind, CalendarView, HelpView};
+use platform_spec::Zone;
 
 /// Commands and next steps that a cluster names.
 const MOST_NAMED: usize = 4;

@@ -1,7 +1,7 @@
 //! What happened when a command was applied.
 
-use crate::model::{ArrayId, MemberKey, ModelName, NodeName, RunId};
-use crate::policy::Refusal;
+use coordinator_admission::Refusal;
+use platform_spec::{ArrayId, MemberKey, ModelName, NodeName, RunId};
 use serde::{Deserialize, Serialize};
 
 /// What happened.

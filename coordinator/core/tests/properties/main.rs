@@ -1,16 +1,19 @@
 //! Random histories, valid and not: whatever is asked in whatever order, the invariants hold, the
 //! ledger is the integral of allocation, replay gives the same state, and everything comes to an end.
 
-#[path = "../../src/fixtures.rs"]
-#[allow(dead_code, reason = "the table tests use the rest")]
-mod fixtures;
 mod steps;
 
-use coordinator_core::model::*;
-use coordinator_core::scheduler::{Plan, Planner, plan};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, Event, ParentChange, QuotaChange, State};
-use fixtures::*;
+use coordinator_admission::policy::{Fault, Policy, RetryPolicy, ScheduledPrice};
+use coordinator_admission::workload::{Condition, Dependency, Submission};
+use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
+use coordinator_core::commands::{Command, Entry, ParentChange, QuotaChange};
+use coordinator_core::nodes::DeviceGrants;
+use coordinator_core::runs::{DeviceGrant, EndKind, MemberPhase};
+use coordinator_core::state::{Event, State};
+use coordinator_core::{commands, costs};
+use coordinator_fixtures::*;
+use coordinator_scheduler::{Plan, Planner, plan};
+use platform_spec::{DAY_US, Epoch, LedgerRow, OutboxBody, RunId};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use steps::{Step, *};
@@ -217,7 +220,7 @@ impl History {
             .state
             .runs()
             .values()
-            .flat_map(|run| coordinator_core::state::run_ledger_rows(run, self.world.now_us))
+            .flat_map(|run| costs::run_ledger_rows(run, self.world.now_us))
             .map(|row| row.gpu_milli_us())
             .sum();
         assert_eq!(by_run, self.integral, "the runs' own rows do not add up");

@@ -1,6 +1,4 @@
 //! What the core decides, told by the commands that others give it: by table tests in a small world.
 
-#[path = "../../src/fixtures.rs"]
-mod fixtures;
 mod scheduler;
 mod state;

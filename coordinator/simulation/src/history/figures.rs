@@ -1,7 +1,8 @@
 //! What a tenant's runs waited, held and cost: as it happened, and as it would have been.
 
 use super::{History, Replayed};
-use coordinator_core::model::{Charge, PastRun, TenantName};
+use coordinator_core::dry_run::{Charge, PastRun, Spell};
+use platform_spec::TenantName;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -112,7 +113,7 @@ fn figures(
             continue;
         }
         figures.preemptions += what.map_or(0, |run| {
-            let within = |spell: &&coordinator_core::model::Spell| {
+            let within = |spell: &&Spell| {
                 spell.preempted && spell.ended_us.is_none_or(|at_us| at_us >= history.since_us)
             };
             run.spells.iter().filter(within).count()

@@ -15,7 +15,8 @@ pub use figures::{Comparison, Figures, TenantComparison, compare};
 pub use proposal::{Changes, PoolChange, propose};
 pub use replay::{Progress, Replayed, replay};
 
-use coordinator_core::model::{Array, PastRun};
+use coordinator_core::arrays::Array;
+use coordinator_core::dry_run::PastRun;
 
 /// What a period has seen.
 #[derive(Debug, Clone, PartialEq, Default)]

@@ -1,11 +1,13 @@
 //! Quotas and settings proposed in place of today's, put onto what a replay begins with by the very
 //! commands that would set them, so that what the platform would refuse is refused here.
 
-use coordinator_core::model::{PoolName, PoolOrder, TenantName};
-use coordinator_core::policy::Refusal;
-use coordinator_core::scheduler::Trial;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, ParentChange, QuotaChange, State};
+use coordinator_admission::Refusal;
+use coordinator_admission::policy::PoolOrder;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange, QuotaChange};
+use coordinator_core::state::{Event, State};
+use coordinator_scheduler::Trial;
+use platform_spec::{PoolName, TenantName};
 
 /// What is proposed; what is not named stays as it is.
 #[derive(Debug, Clone, PartialEq, Default)]

@@ -9,9 +9,9 @@ mod trace;
 
 pub use trace::{Fault, Nodes, Pods, read_nodes, read_pods};
 
-use coordinator_core::model::{NodeName, PoolName};
-use coordinator_core::scheduler::place::{Inventory, Mix};
-use coordinator_core::state::MemberPlacement;
+use coordinator_core::placement::MemberPlacement;
+use coordinator_scheduler::placement::{Inventory, Mix};
+use platform_spec::{NodeName, PoolName};
 use std::io::{BufRead, Write};
 
 /// A cluster that fills.

@@ -1,9 +1,9 @@
 //! Nodes and pods as the openb traces write them, read by the names of their columns and checked.
 
-use coordinator_core::model::{
-    DeviceDescription, DeviceId, DeviceWiring, Node, NodeDescription, NodeName, PoolName,
-};
-use coordinator_core::scheduler::place::Shape;
+use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
+use coordinator_core::nodes::Node;
+use coordinator_scheduler::placement::Shape;
+use platform_spec::{DeviceId, NodeName, PoolName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 

@@ -1,6 +1,6 @@
 //! The simulated cluster, from JSON: nodes, tenants' quotas, what a preemption costs.
 
-use coordinator_core::policy::Refusal;
+use coordinator_admission::Refusal;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;

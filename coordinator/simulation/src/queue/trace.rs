@@ -1,7 +1,7 @@
 //! A trace: runs as they were submitted to some cluster, from CSV.
 
 use super::seconds::parse_us;
-use coordinator_core::policy::Refusal;
+use coordinator_admission::Refusal;
 use flate2::bufread::MultiGzDecoder;
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};

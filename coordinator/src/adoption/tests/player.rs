@@ -2,11 +2,20 @@
 
 use super::company::{Entered, Event, FOUNDERS, HOUR, user};
 use crate::support::requests;
-use coordinator_core::model::*;
-use coordinator_core::scheduler::plan;
-use coordinator_core::state::{self, Command, Entry, MemberReport, State, commands};
+use coordinator_admission::policy::{Policy, Role};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{Command, Entry, MemberReport};
+use coordinator_core::people::{AdoptionNote, NoteKind, PersonDetails, Stay};
+use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase};
+use coordinator_core::state::State;
+use coordinator_core::{commands, state};
+use coordinator_scheduler::plan;
 use coordinator_tracking::{Author, Database, Tracking};
 use platform_proto::http::HelpView;
+use platform_spec::{
+    FEATURE_LEVEL, MemberKey, ModelName, NodeName, OffPlatformRow, OutboxRecord, RunId, TenantName,
+    UserName, user_actor,
+};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tempfile::TempDir;

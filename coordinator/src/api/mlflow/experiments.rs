@@ -8,7 +8,7 @@ use crate::api::App;
 use crate::api::auth::{Call, Identity};
 use crate::api::changes::{Details, Resource};
 use axum::Json;
-use coordinator_core::model::Role;
+use coordinator_admission::policy::Role;
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Stage, compare};
 use coordinator_tracking::{Document, Edits, TrackingError, Which};
 use futures::TryFutureExt as _;

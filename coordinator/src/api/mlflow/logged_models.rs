@@ -11,7 +11,7 @@ use crate::api::auth::Call;
 use crate::api::changes::Resource;
 use crate::secrets::random_hex;
 use axum::Json;
-use coordinator_core::model::Role;
+use coordinator_admission::policy::Role;
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Order, compare};
 use coordinator_tracking::{Document, Edits, TrackingError, Which};
 use futures::TryFutureExt as _;

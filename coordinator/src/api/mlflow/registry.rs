@@ -9,7 +9,7 @@ use crate::api::App;
 use crate::api::auth::Call;
 use crate::api::changes::{Details, Resource};
 use axum::Json;
-use coordinator_core::model::Role;
+use coordinator_admission::policy::Role;
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, compare};
 use coordinator_tracking::{Document, Edits, RegisteredModel, TrackingError, Which};
 use futures::TryFutureExt as _;

@@ -14,7 +14,7 @@ use crate::api::tracking::{end_of, place_behind, read_place, sees};
 use crate::secrets::random_hex;
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
-use coordinator_core::model::Role;
+use coordinator_admission::policy::Role;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking::search::{RUNS_OF_MLFLOW, RunSearch, plain_param};
 use coordinator_tracking::{

@@ -15,11 +15,12 @@ use crate::api::auth::Call;
 use crate::api::changes::{Details, Resource};
 use crate::secrets::random_hex;
 use axum::Json;
-use coordinator_core::model::{ModelName, Role};
+use coordinator_admission::policy::Role;
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, compare};
 use coordinator_tracking::{
     Artifact, Author, Document, Edits, ModelVersion, NewVersion, RegisteredModel, Which,
 };
+use platform_spec::ModelName;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::HashMap;

@@ -6,9 +6,10 @@ use crate::api::idempotency::IdempotencyKey;
 use crate::support::newcomers;
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{Role, UserName};
-use coordinator_core::state::commands::ChangeSupport;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::ChangeSupport;
 use platform_proto::http::{BuddyList, BuddyRequest, BuddyView};
+use platform_spec::UserName;
 
 /// GET /v1/buddies.
 pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {

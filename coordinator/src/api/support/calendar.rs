@@ -7,12 +7,13 @@ use crate::api::idempotency::IdempotencyKey;
 use crate::support::{WEEK_US, times};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_core::model::{CalendarEntry, Role, user_actor};
-use coordinator_core::state::commands::ChangeSupport;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::ChangeSupport;
 use coordinator_tracking::{Edits, Which};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use platform_proto::http::{CalendarList, CalendarNotice, CalendarView, NoticeRequest};
+use platform_spec::{CalendarEntry, user_actor};
 use serde::{Deserialize, Serialize};
 
 const LONGEST_TEXT: usize = 200;

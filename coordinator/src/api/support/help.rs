@@ -9,13 +9,13 @@ use crate::support::requests;
 use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use coordinator_core::model::{
-    Audience, LEADER, Role, RunId, ServingPart, TenantName, Topic, UserName,
-};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands::{ChangeSupport, Notify};
+use coordinator_admission::policy::Role;
+use coordinator_admission::workload::ServingPart;
+use coordinator_core::commands::{ChangeSupport, Command, Notify};
+use coordinator_core::notifications::{Audience, Topic};
 use coordinator_reports::friction::FrictionCause;
 use platform_proto::http::{AskRequest, CloseRequest, HelpClosed, HelpList, HelpRun, HelpView};
+use platform_spec::{LEADER, RunId, TenantName, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;

@@ -7,8 +7,8 @@ pub mod help;
 use super::auth::Call;
 use super::error::ApiError;
 use super::idempotency::IdempotencyKey;
-use coordinator_core::state::commands::ChangeSupport;
-use coordinator_core::state::{Command, Event};
+use coordinator_core::commands::{ChangeSupport, Command};
+use coordinator_core::state::Event;
 
 impl Call {
     /// Proposes a change. Returns the number of its request or calendar entry, if it has one.

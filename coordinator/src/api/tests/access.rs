@@ -1,7 +1,7 @@
 //! Delegated tokens, the removal of a person, and the visibility of runs tracked outside the platform.
 
 use super::platform::Platform;
-use coordinator_core::model::Role::{Member, TenantAdmin};
+use coordinator_admission::policy::Role::{Member, TenantAdmin};
 use serde_json::{Value, json};
 
 async fn status(platform: &Platform, secret: &str, request: &str, body: Value) -> u16 {

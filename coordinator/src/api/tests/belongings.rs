@@ -3,7 +3,7 @@
 use super::platform::{Caller, PRIVATE, Platform};
 use crate::run_tokens::RunTokens;
 use axum::http::{Request, header};
-use coordinator_core::model::Role::{Member, PlatformAdmin, TenantAdmin};
+use coordinator_admission::policy::Role::{Member, PlatformAdmin, TenantAdmin};
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 

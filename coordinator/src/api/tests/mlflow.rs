@@ -1,7 +1,7 @@
 //! The API of MLflow, by plain requests. Its real clients are tried elsewhere.
 
 use super::platform::{Caller, Platform};
-use coordinator_core::model::Role::{Member, Viewer};
+use coordinator_admission::policy::Role::{Member, Viewer};
 use serde_json::{Value, json};
 
 const API: &str = "/api/2.0/mlflow";

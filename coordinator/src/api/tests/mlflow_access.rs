@@ -2,7 +2,7 @@
 
 use super::mlflow_table::{Fixture, rows};
 use super::platform::{Caller, PRIVATE, Platform};
-use coordinator_core::model::Role::{Member, TenantAdmin, Viewer};
+use coordinator_admission::policy::Role::{Member, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::platform::Platform;
 use axum::http::{Request, Response, header};
-use coordinator_core::model::Role::Member;
+use coordinator_admission::policy::Role::Member;
 use http_body_util::Full;
 use platform_proto::http::CONSOLE_HEADER;
 use serde_json::{Value, json};

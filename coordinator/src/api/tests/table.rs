@@ -4,7 +4,7 @@ use super::platform::Caller;
 use crate::api::routing::Access::{
     self, Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User,
 };
-use coordinator_core::model::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
+use coordinator_admission::policy::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 
 /// Method, path, query, body, and who may call it.

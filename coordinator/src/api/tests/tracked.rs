@@ -1,9 +1,10 @@
 //! Tracked runs whose node is lost.
 
 use super::platform::Platform;
-use coordinator_core::model::{MemberKey, NodeName, Role::Member};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::policy::Role::Member;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use platform_spec::{MemberKey, NodeName};
 use serde_json::{Value, json};
 
 /// Loses the node as a new leader does that has never heard of it.

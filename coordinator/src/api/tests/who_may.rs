@@ -5,7 +5,7 @@ use super::platform::{PRIVATE, Platform, VALUE};
 use super::table::table;
 use crate::api::operations;
 use crate::api::routing::Access::{Certified, Open};
-use coordinator_core::model::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
+use coordinator_admission::policy::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
 //! The leader's pacing and the replicated queues together, in simulated time.
 
 use super::*;
-use coordinator_core::model::{
+use coordinator_core::commands::{AllowNetwork, Entry, Notify, SetChannel};
+use coordinator_core::notifications::{
     Audience, ChannelKey, ChannelMessage, ChannelOwner, ChannelTarget, Topic,
 };
-use coordinator_core::state::commands::{AllowNetwork, Notify, SetChannel};
-use coordinator_core::state::{Entry, Event};
+use coordinator_core::state::Event;
 use std::ops::Range;
 
 /// What an endpoint does with a request.

@@ -11,12 +11,12 @@ use crate::state::watchers::Watched;
 use crate::timing::LEASE;
 use crate::world::{Happening, World};
 use coordinator::duties::Concerned;
-use coordinator_core::scheduler::Planner;
 use coordinator_core::state::Event;
 use coordinator_replica::{
     Effects, Input, ProposalRefused, Replica, ReplicaConfig, decode_entry, encode_entry,
     encode_snapshot, read_snapshot,
 };
+use coordinator_scheduler::Planner;
 use raft::eraftpb::{Message, MessageType, Snapshot};
 use std::collections::{BTreeMap, BTreeSet};
 

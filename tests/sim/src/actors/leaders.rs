@@ -11,10 +11,11 @@ use crate::world::{Happening, World};
 use coordinator::duties::{
     Concerned, LeaseClock, Step, changes, due, everything, next_step, report,
 };
-use coordinator_core::model::{MemberKey, NodeName};
-use coordinator_core::scheduler::{Plan, plan};
-use coordinator_core::state::{Command, Entry, Event, State, commands};
+use coordinator_core::commands::{self, Command, Entry, MemberReport};
+use coordinator_core::state::{Event, State};
 use coordinator_replica::Input;
+use coordinator_scheduler::{Plan, plan};
+use platform_spec::{MemberKey, NodeName};
 use std::collections::BTreeSet;
 
 /// After a plan of which nothing was accepted, as the shell waits.
@@ -103,7 +104,7 @@ impl World {
         &mut self,
         m: usize,
         session: u64,
-        mut members: Vec<coordinator_core::state::MemberReport>,
+        mut members: Vec<MemberReport>,
         asked: Asked,
     ) {
         let Some(machine) = self.sessions.get(&session).map(|session| session.machine) else {

@@ -10,7 +10,7 @@ use crate::state::nodes::{Down, MachineEvent, Process, Record, Session, Speaking
 use crate::timing::LEASE;
 use crate::world::{Happening, World};
 use agent_core::{Action, Core, Exit, Key, Now, Observation, Signal};
-use coordinator_core::model::DeviceId;
+use platform_spec::DeviceId;
 
 /// A stream on which nothing is heard for so long is dead: the keep-alive of the real session.
 const SILENCE_US: u64 = 10_000_000;

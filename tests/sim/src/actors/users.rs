@@ -1,15 +1,19 @@
 //! Users and operators: they submit, cancel, set quotas, drain and read, at any coordinator, and ask
 //! again with the same key when they are left without an answer.
 
+use crate::Defect;
 use crate::network::Party;
 use crate::state::users::{Answer, Call, Request};
 use crate::world::{Happening, World};
-use crate::{Defect, fixtures};
-use coordinator_core::model::{
-    Budget, BudgetPeriod, BudgetScope, Fault, Node, NodeCondition, NodeName, Policy, RunId,
-    TenantName, WorkloadSpec,
-};
-use coordinator_core::state::{Command, Event, QuotaChange, commands};
+use coordinator_admission::policy::{Fault, Policy};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::nodes::{Node, NodeCondition};
+use coordinator_core::state::Event;
+use coordinator_fixtures::{pool_name, tenant_name};
+use platform_spec::{NodeName, RunId, TenantName};
 
 const PATIENCE_US: u64 = 3_000_000;
 const ASK_AGAIN_US: u64 = 150_000;
@@ -122,7 +126,7 @@ impl World {
         match self.calls.len() {
             0 | 1 => {
                 return Some(Command::CreateTenant(commands::CreateTenant {
-                    tenant: fixtures::tenant_name(tenants[1 + self.calls.len()]),
+                    tenant: tenant_name(tenants[1 + self.calls.len()]),
                     parent: None,
                     weight: None,
                 }));
@@ -131,7 +135,7 @@ impl World {
             _ => {}
         }
         match self.random.u8(0..100) {
-            0..68 => Some(self.submit(fixtures::tenant_name(tenant))),
+            0..68 => Some(self.submit(tenant_name(tenant))),
             68..70 => Some(self.faults_of(node)),
             70..78 => {
                 let runs: Vec<RunId> = self.judge.reference.live().iter().copied().collect();
@@ -141,7 +145,7 @@ impl World {
             78..84 => {
                 let gpus = self.random.u64(0..8);
                 let limit = self.random.bool().then_some(gpus + 4);
-                Some(Command::SetQuota(fixtures::quota(
+                Some(Command::SetQuota(coordinator_fixtures::quota(
                     tenant, gpus, limit, None,
                 )))
             }
@@ -151,7 +155,7 @@ impl World {
                 grace_ms: 500,
             })),
             87..92 => Some(Command::Uncordon(commands::Uncordon { node })),
-            92..94 => Some(budget(fixtures::tenant_name(tenant))),
+            92..94 => Some(budget(tenant_name(tenant))),
             _ => None,
         }
     }
@@ -162,7 +166,8 @@ impl World {
         let name = names[self.random.usize(0..names.len())];
         let index = self.random.u32(0..4);
         let fault = Fault {
-            device: (name != "disk-full").then(|| fixtures::device(node.as_str(), index)),
+            device: (name != "disk-full")
+                .then(|| coordinator_fixtures::device(node.as_str(), index)),
             name: name.to_owned(),
             words: "the simulator says so".to_owned(),
             since_us: self.now_us,
@@ -177,10 +182,10 @@ impl World {
 
     fn submit(&mut self, tenant: TenantName) -> Command {
         let spec = match self.random.u8(0..10) {
-            0..5 => fixtures::gpus(1),
-            5..7 => fixtures::share(500),
-            7..9 => fixtures::gpus(self.random.u32(2..=4)),
-            _ => fixtures::gang(2),
+            0..5 => coordinator_fixtures::gpus(1),
+            5..7 => coordinator_fixtures::share(500),
+            7..9 => coordinator_fixtures::gpus(self.random.u32(2..=4)),
+            _ => coordinator_fixtures::gang(2),
         };
         let mut spec = WorkloadSpec {
             retries: self.random.u32(0..2),
@@ -196,7 +201,8 @@ impl World {
             }
             _ => {}
         }
-        let Command::Submit(commands::Submit { user, .. }) = fixtures::submit(fixtures::spec())
+        let Command::Submit(commands::Submit { user, .. }) =
+            coordinator_fixtures::submit(coordinator_fixtures::spec())
         else {
             unreachable!("a submit is a submit");
         };
@@ -230,12 +236,12 @@ impl World {
             let name = account.budget.name.clone();
             return Some(Command::RemoveBudget(commands::RemoveBudget { name }));
         }
-        let pool = fixtures::pool_name("default");
+        let pool = pool_name("default");
         let mut tenants = state.tenants().values();
         let tenant = tenants.find(|tenant| tenant.line((&pool).into()).is_some())?;
         Some(Command::SetQuota(QuotaChange {
             gpu_milli: None,
-            ..fixtures::quota(tenant.name.as_str(), 0, None, None)
+            ..coordinator_fixtures::quota(tenant.name.as_str(), 0, None, None)
         }))
     }
 

@@ -1,10 +1,10 @@
 //! A simulated GPU node, its events, and its session with a coordinator.
 
-use crate::fixtures;
 use crate::timing::EPOCH_US;
 use agent_core::{Assignment, Core, Exit, Key, Lease, Now, StopCause};
-use coordinator_core::model::{NodeDescription, NodeName};
+use coordinator_admission::NodeDescription;
 use platform_proto::agent as wire;
+use platform_spec::NodeName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One GPU node.
@@ -103,7 +103,7 @@ impl Machine {
     pub fn new(number: usize) -> Self {
         let name = format!("node-{number}");
         Self {
-            description: fixtures::describe(&name, "default", "4xA100-80G"),
+            description: coordinator_fixtures::describe(&name, "default", "4xA100-80G"),
             boot: 1,
             booted_us: 0,
             life: 0,

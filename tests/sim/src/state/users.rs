@@ -1,7 +1,8 @@
 //! Requests of users, and their responses.
 
-use coordinator_core::model::RunId;
-use coordinator_core::state::{Command, Event};
+use coordinator_core::commands::Command;
+use coordinator_core::state::Event;
+use platform_spec::RunId;
 
 /// One wish, with every try of it.
 #[derive(Debug)]

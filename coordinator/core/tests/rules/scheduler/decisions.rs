@@ -1,11 +1,12 @@
 //! Decisions as they are kept, and decided again.
 
-use crate::fixtures::*;
-use coordinator_core::model::{Decision, RunId, Verdict};
-use coordinator_core::scheduler::decisions::{Fronts, came_to_pass, of_plan, of_refusal, repeat};
-use coordinator_core::scheduler::plan;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, Event};
+use coordinator_core::commands::{self, Command, Entry};
+use coordinator_core::runs::EndKind;
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use coordinator_scheduler::decisions::{Fronts, came_to_pass, of_plan, of_refusal, repeat};
+use coordinator_scheduler::plan;
+use platform_spec::{Decision, OutboxBody, RunId, Verdict};
 
 /// Four devices, two of them guaranteed to nlp, all in the hands of a borrower, and nlp's run waiting.
 fn quarrel() -> (World, RunId, RunId) {
@@ -113,11 +114,7 @@ fn a_wait_is_told_once_and_again_when_its_reason_is_another() {
     );
     assert_eq!(repeat(&world.state, None, first), Ok(()));
     // One device more is idle: another count, the same reason.
-    world.end(
-        next,
-        0,
-        coordinator_core::model::EndKind::Exited { code: 0 },
-    );
+    world.end(next, 0, EndKind::Exited { code: 0 });
     assert_eq!(fronts.look(&world.state, world.now_us, "1"), []);
     world.quota("nlp", 4, None, Some(0));
     let told = fronts.look(&world.state, world.now_us, "1");
@@ -125,11 +122,7 @@ fn a_wait_is_told_once_and_again_when_its_reason_is_another() {
         matches!(&told[0].verdict, Verdict::Waits { tier, .. } if tier == "over-quota"),
         "{told:#?}"
     );
-    world.end(
-        holds,
-        0,
-        coordinator_core::model::EndKind::Exited { code: 0 },
-    );
+    world.end(holds, 0, EndKind::Exited { code: 0 });
     world.quota("nlp", 0, None, None);
     assert_eq!(
         fronts.look(&world.state, world.now_us, "1"),
@@ -190,8 +183,6 @@ fn what_is_kept_goes_to_the_books_and_changes_nothing_else() {
         .map(|record| record.body.clone());
     assert_eq!(
         kept,
-        Some(coordinator_core::model::OutboxBody::Decision(Box::new(
-            decisions[0].clone()
-        )))
+        Some(OutboxBody::Decision(Box::new(decisions[0].clone())))
     );
 }

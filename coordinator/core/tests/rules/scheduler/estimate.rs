@@ -1,8 +1,10 @@
 //! When a waiting run starts, as far as it is known.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, MemberPhase, RunId, WorkloadSpec};
-use coordinator_core::scheduler::{Durations, Estimate, estimate};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_fixtures::*;
+use coordinator_scheduler::forecast::{Durations, Estimate, estimate};
+use platform_spec::RunId;
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -1,11 +1,13 @@
 //! Turns by what tenants held of late, beside what they hold now.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, RunId, TenantName};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::scheduler::plan;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, ParentChange, State};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{self, Command, Entry, ParentChange};
+use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::state::State;
+use coordinator_fixtures::*;
+use coordinator_scheduler::plan;
+use platform_spec::{RunId, TenantName};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -202,7 +204,7 @@ impl Teams {
     }
 
     fn submit(&mut self, team: usize) {
-        self.apply(submit(coordinator_core::model::WorkloadSpec {
+        self.apply(submit(WorkloadSpec {
             tenant: Some(tenant_name(&self.names[team])),
             ..gpus(1)
         }));
@@ -241,9 +243,7 @@ impl Teams {
             }
             let ((at_us, run), _) = self.ends.pop_first().expect("something runs");
             self.world.now_us = at_us;
-            let (node, mut report) =
-                self.world
-                    .report_of(run, 0, coordinator_core::model::MemberPhase::Ended);
+            let (node, mut report) = self.world.report_of(run, 0, MemberPhase::Ended);
             report.end = Some(end(EndKind::Exited { code: 0 }));
             self.apply(Command::Report(commands::Report {
                 node,

@@ -1,11 +1,12 @@
 //! One user's endless runs: nobody else waits a moment longer for them, nor does a plan cost more.
 //! `tests/checker` has a million of them.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, WorkloadSpec};
-use coordinator_core::scheduler::Planner;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry, Event, State};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{self, Command, Entry};
+use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::*;
+use coordinator_scheduler::Planner;
 
 const RUNS: u64 = 50_000;
 
@@ -56,7 +57,7 @@ fn a_plan_looks_once_for_each_shape_however_many_runs_one_user_has() {
     assert!(plan.is_empty());
     assert!(looks <= shapes.len() + 1, "{looks} looks");
     // The next that comes free is the other's, as it holds nothing and a long queue is but one turn.
-    let (node, mut report) = world.report_of(held, 0, coordinator_core::model::MemberPhase::Ended);
+    let (node, mut report) = world.report_of(held, 0, MemberPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
     apply(
         &mut state,

@@ -1,11 +1,14 @@
 //! Which runs are told to idle: the window and its hysteresis, and every way in which a reading may fail to
 //! come, none of which is ever idleness.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, IdlePolicy, MemberPhase, RunId, RunPhase};
-use coordinator_core::scheduler::{IdleWatch, Reading, UNREAD_AFTER_US};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::policy::IdlePolicy;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_fixtures::*;
+use coordinator_scheduler::monitors::idle::{IdleWatch, Reading, UNREAD_AFTER_US};
+use platform_spec::RunId;
 
 const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;
@@ -22,7 +25,7 @@ struct Watched {
 impl Watched {
     fn new() -> Self {
         let mut world = World::with_nodes(&[("node-1", "1xA100-80G"), ("node-2", "1xA100-80G")]);
-        let run = world.submit(coordinator_core::model::WorkloadSpec {
+        let run = world.submit(WorkloadSpec {
             gpus: Some(1),
             ..gang(2)
         });

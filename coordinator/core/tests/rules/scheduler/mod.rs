@@ -18,13 +18,15 @@ mod stalls;
 mod time_sharing;
 mod topology;
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, RunId, WorkloadSpec};
-use coordinator_core::scheduler::{
-    MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan, Planner, Tier, explain, plan,
-};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, MemberPlacement, QuotaChange};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::placement::MemberPlacement;
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan, Planner, plan};
+use platform_spec::RunId;
 
 fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec { priority, ..spec }

@@ -1,10 +1,15 @@
 //! Quota of single device models, as plans see it: one node of four A100 and one of four T4.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, Meter, RunId, WorkloadSpec};
-use coordinator_core::scheduler::{Durations, Tier, explain, outlook, plan};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, QuotaChange};
+use coordinator_admission::quotas::Meter;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::forecast::{Durations, outlook};
+use coordinator_scheduler::plan;
+use platform_spec::RunId;
 
 const MINUTE_US: u64 = 60_000_000;
 

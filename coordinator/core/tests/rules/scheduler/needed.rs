@@ -1,11 +1,13 @@
 //! Nobody is stopped who is not needed, and claims are counted together: cases that the checker of
 //! plans found in random histories.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, RunId, WorkloadSpec};
-use coordinator_core::scheduler::plan;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, ParentChange};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use coordinator_scheduler::plan;
+use platform_spec::RunId;
 
 const MINUTE_US: u64 = 60_000_000;
 

@@ -1,13 +1,15 @@
 //! What a waiting run has before it: its position, who holds what it needs, and what would start it.
 
 use super::priority;
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, MemberPhase, RunId, WorkloadSpec};
-use coordinator_core::scheduler::{
-    Change, Durations, Outlook, Tier, Until, explain, outlook, plan,
-};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::forecast::{Change, Durations, Outlook, Until, outlook};
+use coordinator_scheduler::plan;
+use platform_spec::RunId;
 
 fn look(world: &World, run: RunId) -> Outlook {
     let durations = Durations::of(&world.state);

@@ -1,10 +1,13 @@
 //! Quota, borrowing and taking back, as plans see them.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, MemberPhase, RunId, WorkloadSpec};
-use coordinator_core::scheduler::{Tier, explain, plan};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, ParentChange};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::plan;
+use platform_spec::RunId;
 
 const MINUTE_US: u64 = 60_000_000;
 

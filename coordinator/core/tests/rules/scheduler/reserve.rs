@@ -1,11 +1,13 @@
 //! Devices kept for what is large, and who may use them meanwhile.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, MemberPhase, RunId, WorkloadSpec};
-use coordinator_core::scheduler::{BEYOND_LIMIT_US, MOST_RESERVATIONS};
-use coordinator_core::scheduler::{Reservation, Tier, explain, plan};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_fixtures::*;
+use coordinator_scheduler::backfill::{BEYOND_LIMIT_US, MOST_RESERVATIONS, Reservation};
+use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::plan;
+use platform_spec::RunId;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 

@@ -1,9 +1,12 @@
 //! Who gives way so that what is lent is shared, and who so that GPU time is: after all that is owed.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, PoolOrder, RunId, StopReason, WorkloadSpec};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, ParentChange};
+use coordinator_admission::policy::PoolOrder;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::runs::{EndKind, StopReason};
+use coordinator_fixtures::*;
+use platform_spec::RunId;
 
 const MINUTE_US: u64 = 60_000_000;
 /// Longer than one GPU runs in the first level of attained time.
@@ -109,7 +112,7 @@ fn time_is_shared_where_those_go_first_that_have_had_the_least() {
     let placed_us = world.now_us;
     world.now_us += MINUTE_US;
     let short = world.submit(gpus(1));
-    let plan = coordinator_core::scheduler::plan(&world.state, world.now_us);
+    let plan = coordinator_scheduler::plan(&world.state, world.now_us);
     assert!(plan.is_empty(), "both are in the first level: {plan:?}");
     let at_us = plan
         .again_at_us

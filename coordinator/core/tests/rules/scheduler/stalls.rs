@@ -1,11 +1,12 @@
 //! Stalled runs, and the waste that is accounted for an attempt.
 
-use crate::fixtures::*;
-use coordinator_core::model::{
-    CHECKPOINTS_LEVEL, EndKind, MemberPhase, RunId, RunOutcome, StopReason, Waste,
-};
-use coordinator_core::scheduler::stalls::{Activity, check};
-use coordinator_core::state::{Command, DeviceUse, IdleStretch, commands};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, DeviceUse, IdleStretch};
+use coordinator_core::costs::Waste;
+use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, StopReason};
+use coordinator_fixtures::*;
+use coordinator_scheduler::monitors::stalls::{Activity, check};
+use platform_spec::{CHECKPOINTS_LEVEL, RunId};
 
 const SECOND_US: u64 = 1_000_000;
 

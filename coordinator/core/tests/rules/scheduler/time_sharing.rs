@@ -1,12 +1,15 @@
 //! Pools that take those first that have had the least: levels decide between tenants that borrow, and small runs move.
 
-use crate::fixtures::*;
-use coordinator_core::model::{
-    CHECKPOINTS_LEVEL, EndKind, MemberPhase, PoolOrder, RunId, StopReason, TIME_SHARING_LEVEL,
-    WorkloadSpec,
-};
-use coordinator_core::scheduler::plan;
-use coordinator_core::state::{Command, Event, Preemption, commands};
+use coordinator_admission::policy::PoolOrder;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::placement::Preemption;
+use coordinator_core::runs::{EndKind, MemberPhase, StopReason};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use coordinator_scheduler::plan;
+use platform_spec::{CHECKPOINTS_LEVEL, RunId, TIME_SHARING_LEVEL};
 
 const MINUTE_US: u64 = 60_000_000;
 /// Longer than one GPU runs in the first level, and shorter than it does in the first two.

@@ -1,7 +1,10 @@
 //! Devices that are wired together, gangs in racks, and nodes that hold what a run brings.
 
-use crate::fixtures::*;
-use coordinator_core::model::{DeviceWiring, EndKind, RunId, WorkloadSpec};
+use coordinator_admission::DeviceWiring;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use platform_spec::RunId;
 
 /// A node of eight devices in two islands of four.
 fn join_wired(world: &mut World, name: &str) {

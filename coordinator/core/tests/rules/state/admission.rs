@@ -1,10 +1,12 @@
 //! What a submit may ask, and how each refusal says what was given, what is allowed, what to do.
 
-use crate::fixtures::*;
-use coordinator_core::model::{TagMode, Warning, WarningSignal, WorkloadSpec};
-use coordinator_core::policy::{Refusal, RefusalKind};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, QuotaChange};
+use coordinator_admission::policy::TagMode;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{Refusal, RefusalKind, runs};
+use coordinator_core::commands::{self, Command, QuotaChange};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::{Warning, WarningSignal};
 use std::collections::BTreeMap;
 
 fn world() -> World {
@@ -483,7 +485,7 @@ fn every_field_that_a_default_filled_in_is_named() {
         .state
         .surroundings(&tenant_name("default"))
         .expect("the first tenant");
-    let admitted = coordinator_core::policy::resolve(around, spec()).expect("admitted");
+    let admitted = runs::resolve(around, spec()).expect("admitted");
     assert_eq!(admitted.defaulted, ["pool", "gpus"]);
     assert!(admitted.warnings.is_empty());
 }

@@ -1,10 +1,11 @@
 //! A node's name belongs to one agent.
 
-use crate::fixtures::*;
-use coordinator_core::model::{AgentIdentity, JoinToken, Joiner};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::RefusalKind;
+use coordinator_core::cluster::{JoinToken, Joiner};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::nodes::AgentIdentity;
+use coordinator_fixtures::*;
 
 fn agent(credential: &str, key: &str) -> AgentIdentity {
     AgentIdentity {

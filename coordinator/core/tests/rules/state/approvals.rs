@@ -1,9 +1,14 @@
 //! Releases that need a second person's approval.
 
 use super::deployments::*;
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::state::{Command, Entry, Event, commands};
+use coordinator_admission::releases::{DeployRequest, Goal};
+use coordinator_core::access::Grantor;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, Entry};
+use coordinator_core::deployments::ReleasePhase;
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::UserName;
 
 fn consent(world: &World, user: &str, token: &str, agrees: bool) -> Command {
     let approval = release(world, 1).approval.as_ref().unwrap();
@@ -27,7 +32,7 @@ fn a_second_person_is_neither_who_asked_nor_anybody_by_a_token_of_theirs() {
     let mut minted = world.state.tokens()["puppet"].clone();
     minted.id = "minted".to_owned();
     minted.created_by = Some("user:bob".to_owned());
-    minted.grantor = Some(Box::new(coordinator_core::model::Grantor {
+    minted.grantor = Some(Box::new(Grantor {
         user: minted.user.clone(),
         tenant: minted.tenant.clone(),
         role: minted.role,

@@ -1,15 +1,14 @@
 //! Time, idempotency, the ledger, the audit chain and the outbox.
 
-use crate::fixtures::*;
-use coordinator_core::model::{
-    AuditEntry, Budget, BudgetPeriod, BudgetScope, CHARGE_PER_MICRO, DAY_US, EndKind,
-    FEATURE_LEVEL, HOUR_US, MemberPhase, OnDisconnect, OutboxBody, RunId, ScheduledPrice,
-    TenantName, WorkloadSpec,
-};
-use coordinator_core::state::commands;
-use coordinator_core::state::{
-    Command, Entry, Event, IDEMPOTENCY_WINDOW_US, State, run_ledger_rows,
-};
+use coordinator_admission::policy::ScheduledPrice;
+use coordinator_admission::workload::{OnDisconnect, WorkloadSpec};
+use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope, CHARGE_PER_MICRO};
+use coordinator_core::commands::{self, Command, Entry};
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::state::{Event, IDEMPOTENCY_WINDOW_US, State};
+use coordinator_fixtures::*;
+use platform_spec::{AuditEntry, DAY_US, FEATURE_LEVEL, HOUR_US, OutboxBody, RunId, TenantName};
 
 const YEAR_US: u64 = 365 * DAY_US;
 
@@ -615,7 +614,7 @@ fn what_changed_nothing_leaves_no_audit_entry() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let before = world.state.outbox().len();
     world
-        .try_place(placement(coordinator_core::model::RunId(9), 1, &[]))
+        .try_place(placement(RunId(9), 1, &[]))
         .expect_err("unknown");
     world.refuse(submit(gpus(99)));
     world.apply(Command::Place(commands::Place { placements: vec![] }));

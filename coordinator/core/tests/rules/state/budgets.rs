@@ -1,13 +1,16 @@
 //! Budgets: what is counted, when they warn, whom they stop, and what a new period changes.
 
-use crate::fixtures::*;
-use coordinator_core::model::{
-    Budget, BudgetPeriod, BudgetScope, Date, EndKind, HOUR_US, RunId, ScheduledPrice, TenantName,
-    WorkloadSpec,
-};
-use coordinator_core::scheduler::{Tier, explain};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, ParentChange};
+use coordinator_admission::policy::ScheduledPrice;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::placement::Preemption;
+use coordinator_core::runs::EndKind;
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use platform_spec::{Date, HOUR_US, RunId, TenantName};
 
 /// An hour of an A100-80G costs 2.50: so many hours of one, each month, for the default tenant.
 fn hours(count: u64) -> Budget {
@@ -298,10 +301,10 @@ fn a_run_over_budget_has_nobody_stopped_for_it() {
             ..hours(1)
         },
     );
-    let plan = coordinator_core::scheduler::plan(&world.state, world.now_us);
+    let plan = coordinator_scheduler::plan(&world.state, world.now_us);
     assert!(plan.is_empty(), "{plan:#?}");
     let events = world.apply(Command::Preempt(commands::Preempt {
-        preemptions: vec![coordinator_core::state::Preemption {
+        preemptions: vec![Preemption {
             run: borrower,
             attempt: 1,
             claimant: RunId(2),

@@ -1,9 +1,10 @@
 //! Joining and leaving: a token lets in one party, of its kind, in time.
 
-use crate::fixtures::*;
-use coordinator_core::model::{Holder, JoinToken, Joiner};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, State};
+use coordinator_core::cluster::{Holder, JoinToken, Joiner};
+use coordinator_core::commands::{self, Command, Entry};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::*;
+use platform_spec::Epoch;
 
 const HOUR_US: u64 = 3_600 * 1_000_000;
 
@@ -47,7 +48,7 @@ struct Cluster {
 impl Cluster {
     fn apply(&mut self, command: Command) -> Event {
         let index = self.state.index() + 1;
-        let entry = coordinator_core::state::Entry {
+        let entry = Entry {
             stamp_us: self.now_us,
             actor: "user:ana".to_owned(),
             idempotency_key: None,
@@ -235,7 +236,7 @@ fn epochs_go_on_behind_those_that_agents_have_met() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let pass = |epoch| {
         Command::PassEpoch(commands::PassEpoch {
-            epoch: coordinator_core::model::Epoch(epoch),
+            epoch: Epoch(epoch),
         })
     };
     world.accept(pass(41));

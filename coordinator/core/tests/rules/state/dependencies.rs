@@ -1,11 +1,14 @@
 //! Runs that follow others.
 
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::scheduler::{Tier, explain, plan};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, State};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::workload::{Submission, WorkloadSpec};
+use coordinator_core::commands::{self, Command, Entry};
+use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::plan;
+use platform_spec::RunId;
 
 fn after(dependencies: &[&str], spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec {
@@ -194,7 +197,7 @@ fn a_line_of_ten_thousand_ends_at_once_when_its_first_does() {
         index += 1;
         state.apply(
             index,
-            &coordinator_core::state::Entry {
+            &Entry {
                 stamp_us: index,
                 actor: "user:ana".to_owned(),
                 idempotency_key: None,
@@ -214,7 +217,7 @@ fn a_line_of_ten_thousand_ends_at_once_when_its_first_does() {
     assert_eq!(state.queues().waiting(&pool_name("default")), 1);
     let ended = apply(
         &mut state,
-        coordinator_core::state::Command::Cancel(commands::Cancel {
+        Command::Cancel(commands::Cancel {
             run: RunId(1),
             reason: None,
         }),

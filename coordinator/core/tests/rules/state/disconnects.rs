@@ -1,11 +1,14 @@
 //! What becomes of runs whose node is cut off: fenced, kept, or waited for.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, MemberPhase, OnDisconnect, RunId, RunPhase, WorkloadSpec};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::scheduler::explain;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::workload::{OnDisconnect, WorkloadSpec};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::explain;
+use platform_spec::RunId;
 
 const HOUR_MS: u64 = 3_600_000;
 

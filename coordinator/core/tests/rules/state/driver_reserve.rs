@@ -1,12 +1,16 @@
 //! What is kept of a shared device's memory for its driver: who has a whole device has all of it, and of
 //! a shared one no more is given out than the reserve leaves.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, Policy, WorkloadSpec};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::scheduler::{Tier, explain};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::policy::Policy;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::EndKind;
+use coordinator_core::state::State;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use platform_spec::RunId;
 
 const RESERVE_MIB: u64 = 2_000;
 /// What the reserve leaves of a device of 80 GiB.
@@ -25,7 +29,7 @@ fn asking(share_milli: u32, memory_mib: u64) -> WorkloadSpec {
     }
 }
 
-fn memory_of(world: &World, run: coordinator_core::model::RunId) -> u64 {
+fn memory_of(world: &World, run: RunId) -> u64 {
     world.attempt(run).members[0].devices[0].memory_mib
 }
 

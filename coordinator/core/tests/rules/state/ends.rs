@@ -1,12 +1,14 @@
 //! How attempts and runs end: whose fault it was decides who pays for it.
 
-use crate::fixtures::*;
-use coordinator_core::model::{
-    EndKind, Epoch, MemberPhase, RunId, RunOutcome, RunPhase, StopReason, WorkloadSpec,
-};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, RecordingRight};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::placement::RecordingRight;
+use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, RunPhase, StopReason};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::{Epoch, RunId};
 
 fn world() -> World {
     World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")])

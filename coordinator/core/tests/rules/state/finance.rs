@@ -1,8 +1,14 @@
 //! The time zone of budgets, discounts, and what the state records for finance.
 
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::state::{Command, ParentChange, commands};
+use coordinator_admission::policy::{Policy, ScheduledPrice};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope, charge_micro};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::costs::FinanceHistory;
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use platform_spec::{DAY_US, HOUR_US, LedgerRow, PEOPLE_LEVEL, TenantName, Zone};
 
 fn adopt(world: &mut World, level: u32) {
     world.accept(Command::AdoptRules(commands::AdoptRules { level }));

@@ -1,10 +1,12 @@
 //! Runs that are submitted before any node has joined: they wait for the first, and say so where none that joins could
 //! hold them.
 
-use crate::fixtures::*;
-use coordinator_core::model::{FIRST_NODE_LEVEL, RunId, RunPhase, WorkloadSpec};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::scheduler::{Tier, Waiting, explain};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::runs::RunPhase;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, Waiting, explain};
+use platform_spec::{FIRST_NODE_LEVEL, RunId};
 
 fn early(spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec {

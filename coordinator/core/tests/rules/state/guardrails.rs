@@ -3,10 +3,13 @@
 use super::deployments::{
     REASON, deploy, model, release, start_replicas, token, validate, weights,
 };
-use crate::fixtures::World;
-use coordinator_core::model::*;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Entry};
+use coordinator_admission::releases::{DeployRequest, Goal, Threshold};
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, Entry};
+use coordinator_core::deployments::ReleasePhase;
+use coordinator_core::runs::{MemberPhase, Run};
+use coordinator_fixtures::World;
+use platform_spec::{RunId, UserName};
 
 /// What a device may give to a replica of `churn`.
 const GPU_MEMORY_CAP_MIB: u64 = 20_000;

@@ -1,10 +1,13 @@
 //! Warnings, justifications and stops of runs whose devices idle, as the log tells of them.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, IdlePolicy, MemberPhase, RunId, RunOutcome, StopReason};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, DeviceUse, Event, IdleStretch, State};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::policy::IdlePolicy;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, DeviceUse, IdleStretch};
+use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, StopReason};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::*;
+use platform_spec::RunId;
 
 const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;

@@ -1,9 +1,10 @@
 //! Numbers of the versions of models.
 
-use crate::fixtures::*;
-use coordinator_core::model::ModelName;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::ModelName;
 
 #[test]
 fn a_number_is_given_once_whatever_the_database_knows() {

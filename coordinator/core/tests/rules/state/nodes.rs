@@ -1,19 +1,22 @@
 //! Nodes come, change, are withdrawn, are lost and come back.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, NodeCondition, NodeDescription, RunPhase, WorkloadSpec};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{NodeDescription, RefusalKind};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::nodes::NodeCondition;
+use coordinator_core::runs::{EndKind, RunPhase};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::RunId;
 
-fn held() -> (World, coordinator_core::model::RunId) {
+fn held() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[1])]);
     (world, run)
 }
 
-fn lost(world: &World, run: coordinator_core::model::RunId, message: &str) {
+fn lost(world: &World, run: RunId, message: &str) {
     assert_eq!(world.run(run).phase, RunPhase::Queued);
     assert_eq!((world.run(run).failures, world.run(run).losses), (0, 1));
     let end = world.attempt(run).end.clone().expect("an end");
@@ -239,7 +242,7 @@ fn a_drain_for_ever_does_not_overflow() {
 
 #[test]
 fn a_node_that_claims_absurd_capacity_is_refused_before_it_breaks_any_sum() {
-    type Change = fn(&mut coordinator_core::model::NodeDescription);
+    type Change = fn(&mut NodeDescription);
     let table: &[Change] = &[
         |node| node.devices[0].memory_mib = u64::MAX,
         |node| node.cpu_milli = u64::MAX,

@@ -2,10 +2,20 @@
 
 use super::deployments::{deploy, model, request, start_replicas, validate};
 use super::pipelines::{FAILURE, SUCCESS, ask, finish, pipeline_spec, step};
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands::*;
+use coordinator_admission::policy::{Fault, Role};
+use coordinator_admission::releases::DeployRequest;
+use coordinator_core::access::Token;
+use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
+use coordinator_core::commands::{
+    CancelArray, Command, CreateToken, LoseNode, NoteAccuracy, NoteDrift, NoteFaults, Notify,
+    ParentChange, RevokeToken, SetBudget, SetChannel, SetTenant,
+};
+use coordinator_core::deployments::FallenAccuracy;
+use coordinator_core::notifications::{
+    Audience, ChannelKey, ChannelOwner, ChannelTarget, Notice, Topic,
+};
+use coordinator_fixtures::*;
+use platform_spec::{DAY_US, HOUR_US, RunId, TenantName, UserName};
 
 fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()

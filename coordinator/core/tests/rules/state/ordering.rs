@@ -1,11 +1,14 @@
 //! In what order a tenant's runs wait, and that none of them waits for ever.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, PoolOrder, RunId, StopReason, WorkloadSpec};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::scheduler::explain;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, State};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::policy::{Pool, PoolOrder};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::{self, EndKind, StopReason};
+use coordinator_core::state::State;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::explain;
+use platform_spec::{RunId, UserName};
 use proptest::prelude::*;
 
 const HOUR_US: u64 = 3_600_000_000;
@@ -46,7 +49,7 @@ fn the_shortest_predicted_goes_first_and_the_unknown_last() {
         Command::Submit(commands::Submit {
             spec: Box::new(spec),
             tenant: tenant_name("default"),
-            user: coordinator_core::model::UserName::new("bob").expect("a good name"),
+            user: UserName::new("bob").expect("a good name"),
             role: None,
         })
     };
@@ -81,7 +84,7 @@ fn the_shortest_predicted_goes_first_and_the_unknown_last() {
                 ..named("short")
             },
             &tenant_name("default"),
-            &coordinator_core::model::UserName::new("ana").expect("a good name"),
+            &UserName::new("ana").expect("a good name"),
         ),
         1,
         "behind its equal that came first, before the long and the unknown"
@@ -230,8 +233,7 @@ fn a_pool_and_a_state_written_before_there_was_an_order_are_read_as_first_come()
         description: "for the brave",
     })
     .expect("a pool encodes");
-    let pool: coordinator_core::model::Pool =
-        rmp_serde::from_slice(&old).expect("an old pool reads");
+    let pool: Pool = rmp_serde::from_slice(&old).expect("an old pool reads");
     assert_eq!(pool.order, PoolOrder::Fifo);
     assert_eq!(pool.age_bound_ms, 86_400_000);
     // A state without history is stored without the field, as old ones are.
@@ -299,7 +301,7 @@ proptest! {
                 }
             }
             let pool = &world.state.pools()["default"];
-            let is_overdue = |run: &coordinator_core::model::Run| {
+            let is_overdue = |run: &runs::Run| {
                 let waited_us = world.state.time_us() - run.submitted_us - run.held_us();
                 pool.order != PoolOrder::Fifo && waited_us >= pool.age_bound_ms * 1000
             };

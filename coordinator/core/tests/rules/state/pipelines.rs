@@ -1,10 +1,12 @@
 //! Pipelines: which run answers a request for a step, and what ends with a pipeline.
 
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::commands::{DecideModel, SubmitStep};
-use coordinator_core::state::{Command, Event, State};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::{Command, DecideModel, SubmitStep};
+use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::*;
+use platform_spec::{ModelName, RunId};
 
 pub const SUCCESS: EndKind = EndKind::Exited { code: 0 };
 pub const FAILURE: EndKind = EndKind::Exited { code: 1 };

@@ -1,8 +1,9 @@
 //! What a run may name as its pools, and where it may be placed.
 
-use crate::fixtures::*;
-use coordinator_core::model::{Attempt, WorkloadSpec};
-use coordinator_core::policy::{Refusal, RefusalKind};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::runs::{Attempt, EndKind};
+use coordinator_fixtures::*;
 
 fn world() -> World {
     let mut world = World::new();
@@ -78,7 +79,7 @@ fn what_a_default_fills_in_is_sound_in_every_pool() {
         world.place_on(run, &[("big", &[0])]);
         let granted = &world.attempt(run).members[0].devices[0];
         assert_eq!(granted.memory_mib, 20_000);
-        world.end(run, 0, coordinator_core::model::EndKind::Exited { code: 0 });
+        world.end(run, 0, EndKind::Exited { code: 0 });
     }
 }
 

@@ -1,9 +1,13 @@
 //! Who may be stopped for whom: checked again in `apply`, whatever a plan says.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, RunId, RunOutcome, RunPhase, StopReason, WorkloadSpec};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, Preemption};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::placement::Preemption;
+use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::RunId;
 
 const LONG_US: u64 = 3_600_000_000;
 

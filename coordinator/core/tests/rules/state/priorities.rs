@@ -1,12 +1,14 @@
 //! Priorities by name and by number, who may use which, and what stays with a run.
 
-use crate::fixtures::*;
-use coordinator_core::model::{
-    Policy, PriorityClass, Role, RunId, RunPhase, UserName, WorkloadSpec,
-};
-use coordinator_core::policy::{Refusal, RefusalKind};
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event};
+use coordinator_admission::policy::{Policy, PriorityClass, Role};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::placement::Preemption;
+use coordinator_core::runs::{EndKind, RunPhase};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::{PoolName, RunId, TenantName, UserName};
 
 /// The class of a run that is admitted, or words of the refusal.
 type Answer = Result<&'static str, &'static str>;
@@ -269,11 +271,11 @@ fn a_class_that_stops_nobody_goes_first_and_waits_for_room() {
     assert_eq!(world.plan_and_place(), [running]);
     let normal = submitted(&mut world, Role::Member, asked(None, -50));
     let patient = submitted(&mut world, Role::Member, asked(Some("patient"), 0));
-    let plan = coordinator_core::scheduler::plan(&world.state, world.now_us);
+    let plan = coordinator_scheduler::plan(&world.state, world.now_us);
     assert!(plan.preemptions.is_empty(), "{plan:?}");
     // A planner that proposes it all the same is refused.
     let events = world.apply(Command::Preempt(commands::Preempt {
-        preemptions: vec![coordinator_core::state::Preemption {
+        preemptions: vec![Preemption {
             run: running,
             attempt: 1,
             claimant: patient,
@@ -286,10 +288,10 @@ fn a_class_that_stops_nobody_goes_first_and_waits_for_room() {
     );
     assert_eq!(world.run(running).phase, RunPhase::Active);
     assert_eq!(
-        world.state.queues().of_tenant(
-            &coordinator_core::model::PoolName::default_pool(),
-            &tenant_name("default")
-        ),
+        world
+            .state
+            .queues()
+            .of_tenant(&PoolName::default_pool(), &tenant_name("default")),
         [patient, normal]
     );
 }
@@ -309,13 +311,9 @@ fn a_run_that_stops_nobody_keeps_none_behind_it_from_taking_what_they_may() {
     let high = submitted(&mut world, Role::Member, asked(Some("high"), 0));
     // Of two that are below it, the one that loses least.
     assert_eq!(world.plan_and_preempt(), [fresh]);
-    world.end(fresh, 0, coordinator_core::model::EndKind::Stopped);
+    world.end(fresh, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [high]);
-    world.end(
-        saved,
-        0,
-        coordinator_core::model::EndKind::Exited { code: 0 },
-    );
+    world.end(saved, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), [patient]);
 }
 
@@ -377,7 +375,7 @@ fn an_entry_written_before_there_were_classes_is_read_and_does_what_it_did() {
     enum OldCommand {
         Submit {
             spec: Box<WorkloadSpec>,
-            tenant: coordinator_core::model::TenantName,
+            tenant: TenantName,
             user: UserName,
         },
     }

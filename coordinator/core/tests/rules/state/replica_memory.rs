@@ -1,10 +1,11 @@
 //! How much memory replicas reserve.
 
 use super::deployments::{deploy, phase, release, request, validate};
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::releases::DeployRequest;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::deployments::ReleasePhase;
+use coordinator_fixtures::*;
 
 #[test]
 fn replicas_reserve_what_the_model_was_tried_with_and_a_margin() {

@@ -1,9 +1,11 @@
 //! Replicas of a release stay on different nodes and racks as they start, are replaced and are scaled.
 
 use super::deployments::{REASON, deploy, model, release, request, start_replicas, validate};
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, NodeDescription};
-use coordinator_core::state::{Command, commands};
+use coordinator_admission::NodeDescription;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
 use platform_spec::INTEGRITY_LEVEL;
 
 /// Adds a node to the rack named by its first letter.

@@ -1,12 +1,14 @@
 //! What agents may write, and what an older epoch may not.
 
-use crate::fixtures::*;
-use coordinator_core::model::{Attempt, EndKind, Epoch, MemberPhase, NodeCondition, RunPhase};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, Event, MemberReport};
+use coordinator_admission::RefusalKind;
+use coordinator_core::commands::{self, Command, MemberReport};
+use coordinator_core::nodes::NodeCondition;
+use coordinator_core::runs::{Attempt, EndKind, MemberPhase, RunPhase};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::{Epoch, RunId};
 
-fn running() -> (World, coordinator_core::model::RunId) {
+fn running() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
@@ -73,7 +75,7 @@ fn a_stale_report_writes_nothing_at_all() {
     let mut other_member = current.clone();
     other_member.key.member = 5;
     let mut other_run = current.clone();
-    other_run.key.run = coordinator_core::model::RunId(99);
+    other_run.key.run = RunId(99);
     let reports = [
         (node.clone(), older),
         (node.clone(), newer),

@@ -1,11 +1,12 @@
 //! The list of engineers and the notes of the adoption report.
 
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::state::commands::{
-    AddNote, AdoptRules, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
+use coordinator_core::commands::{
+    AddNote, AdoptRules, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
 };
-use coordinator_core::state::{Command, Event};
+use coordinator_core::people::{AdoptionNote, NoteKind, PersonDetails, Stay};
+use coordinator_core::state::Event;
+use coordinator_fixtures::*;
+use platform_spec::{FEATURE_LEVEL, UserName};
 
 fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()

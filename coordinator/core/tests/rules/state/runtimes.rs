@@ -2,15 +2,16 @@
 //! an administrator names for all.
 
 use super::deployments;
-use crate::fixtures::*;
-use coordinator_core::model::{
-    DEFAULT_IMAGE_LEVEL, EndKind, LaunchOptions, MemberPhase, NodeDescription,
-    PACKAGE_INDEXES_LEVEL, Policy, ReleasePhase, RunId, RunPhase, WorkloadSpec,
-};
-use coordinator_core::policy::{RefusalKind, resolve};
-use coordinator_core::scheduler::{Tier, explain};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::policy::Policy;
+use coordinator_admission::runs::resolve;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{NodeDescription, RefusalKind};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::deployments::ReleasePhase;
+use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
+use platform_spec::{DEFAULT_IMAGE_LEVEL, LaunchOptions, PACKAGE_INDEXES_LEVEL, RunId};
 use std::collections::BTreeMap;
 
 /// What an administrator names for all.

@@ -2,10 +2,20 @@
 
 use super::deployments::{deploy, model, request};
 use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec};
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::state::commands::*;
-use coordinator_core::state::{Command, ScheduleKey};
+use coordinator_admission::policy::Role;
+use coordinator_core::access::Token;
+use coordinator_core::commands::{
+    self, ChangeSchedule, CheckData, Command, CreateToken, Entry, NoteAccuracy, NoteDrift,
+    NoteFingerprint, NoteTimes, ScheduleChange, SetSchedule, StartScheduled,
+};
+use coordinator_core::deployments::FallenAccuracy;
+use coordinator_core::runs::EndKind;
+use coordinator_core::schedules::{Schedule, ScheduleKey};
+use coordinator_fixtures::*;
+use platform_spec::{
+    CronTrigger, DataTrigger, LEADER, Missed, Overlap, RunId, ScheduleName, TenantName, Triggers,
+    UserName,
+};
 
 const SECOND: u64 = 1_000_000;
 
@@ -148,11 +158,9 @@ fn times_that_come_due_during_a_catch_up_run_too() {
             triggers.cron.as_mut().unwrap().missed = Missed::All;
             triggers.overlap = overlap;
         });
-        world.accept(Command::AdoptRules(
-            coordinator_core::state::commands::AdoptRules {
-                level: platform_spec::INTEGRITY_LEVEL,
-            },
-        ));
+        world.accept(Command::AdoptRules(commands::AdoptRules {
+            level: platform_spec::INTEGRITY_LEVEL,
+        }));
         pass(&mut world, 2, false);
         let mut finished = 0;
         while let Some(run) = start(&mut world) {

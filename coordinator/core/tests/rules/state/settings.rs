@@ -1,10 +1,13 @@
 //! What platform engineers set: pools, tenants, quotas, the policy, tokens.
 
-use crate::fixtures::*;
-use coordinator_core::model::{Policy, Role, TenantName, Token, UserName, WorkloadSpec};
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, QuotaChange};
+use coordinator_admission::RefusalKind;
+use coordinator_admission::policy::{Policy, Role};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::access::Token;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_fixtures::*;
+use platform_spec::{TenantName, UserName};
 
 #[test]
 fn a_policy_changes_only_from_the_version_in_force() {

@@ -1,9 +1,15 @@
 //! Sign-on: who gets which name, tenant and role, and what ends with a person's access.
 
-use crate::fixtures::*;
-use coordinator_core::model::*;
-use coordinator_core::state::Command;
-use coordinator_core::state::commands::*;
+use coordinator_admission::policy::Role;
+use coordinator_core::access::{Grantor, Token};
+use coordinator_core::commands::{
+    AcceptInvitation, AdoptRules, Command, CreateToken, EndAccess, LinkAccount, NoteTokenUses,
+    RenewAccount, RenewToken, RevokeToken, SetSignOn, SignOn,
+};
+use coordinator_core::notifications::{ChannelOwner, Topic};
+use coordinator_core::sso::{GroupRule, Profile, SignOnSettings};
+use coordinator_fixtures::*;
+use platform_spec::{INTEGRITY_LEVEL, UserName};
 
 const ISSUER: &str = "https://id.example";
 const HOUR_US: u64 = 3_600 * 1_000_000;

@@ -1,10 +1,11 @@
 //! Caps of GPU memory in sum: what all runs of a model hold together.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, WorkloadSpec};
-use coordinator_core::scheduler::{Tier, explain};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain};
 
 fn of_model(model: &str, memory_mib: u64) -> WorkloadSpec {
     WorkloadSpec {

@@ -1,10 +1,10 @@
 //! The tenant tree and its lines: what is refused, what is counted where.
 
-use crate::fixtures::*;
-use coordinator_core::model::EndKind;
-use coordinator_core::policy::RefusalKind;
-use coordinator_core::state::commands;
-use coordinator_core::state::{Command, ParentChange, QuotaChange};
+use coordinator_admission::RefusalKind;
+use coordinator_core::commands;
+use coordinator_core::commands::{Command, ParentChange, QuotaChange};
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
 
 fn under(tenant: &str, parent: &str) -> Command {
     Command::SetTenant(commands::SetTenant {

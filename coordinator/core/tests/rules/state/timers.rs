@@ -1,9 +1,12 @@
 //! What comes due by the passing of time: retries after their wait, and start deadlines.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, MemberPhase, RunOutcome, RunPhase, WorkloadSpec};
-use coordinator_core::scheduler::{Tier, explain, held, plan};
-use coordinator_core::state::{Command, Event, State};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, RunPhase};
+use coordinator_core::state::{Event, State};
+use coordinator_fixtures::*;
+use coordinator_scheduler::explain::{Tier, explain, held};
+use coordinator_scheduler::plan;
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -1,9 +1,10 @@
 //! What lost nodes have not sent.
 
-use crate::fixtures::*;
-use coordinator_core::model::{EndKind, MemberKey};
-use coordinator_core::state::Command;
-use coordinator_core::state::commands;
+use coordinator_core::commands;
+use coordinator_core::commands::Command;
+use coordinator_core::runs::EndKind;
+use coordinator_fixtures::*;
+use platform_spec::MemberKey;
 use std::collections::BTreeSet;
 
 #[test]

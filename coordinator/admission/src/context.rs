@@ -1,0 +1,32 @@
+//! The settings and hardware that admission reads.
+
+use crate::hardware::Makes;
+use crate::policy::{Policy, Pool, Role};
+use crate::quotas::{Tenant, TenantTree};
+use platform_spec::PoolName;
+use std::collections::BTreeMap;
+
+/// What admission may look at: the parts of the state that rules speak of.
+#[derive(Debug, Clone, Copy)]
+pub struct Surroundings<'a> {
+    /// Policy in force.
+    pub policy: &'a Policy,
+    /// Pools.
+    pub pools: &'a BTreeMap<PoolName, Pool>,
+    /// Makes of nodes in each pool that has any.
+    pub makes: &'a BTreeMap<PoolName, Makes>,
+    /// Every tenant.
+    pub tenants: &'a TenantTree,
+    /// Tenant to be charged.
+    pub tenant: &'a Tenant,
+    /// Role of who asks; absent where a spec that was admitted is looked at again, and where an entry
+    /// of the log does not say.
+    pub role: Option<Role>,
+}
+
+impl Surroundings<'_> {
+    /// The same, asked by somebody of this role.
+    pub fn asked_by(self, role: Option<Role>) -> Self {
+        Self { role, ..self }
+    }
+}

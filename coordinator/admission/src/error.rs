@@ -1,0 +1,72 @@
+//! The error with which a command is rejected.
+
+use serde::{Deserialize, Serialize};
+
+/// Refuses unless something holds.
+pub fn ensure(holds: bool, refusal: impl FnOnce() -> Refusal) -> Result<(), Refusal> {
+    match holds {
+        true => Ok(()),
+        false => Err(refusal()),
+    }
+}
+
+/// Why a command was refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    /// For programs.
+    pub kind: RefusalKind,
+    /// What was wrong, with the value given. Lower case, no final dot.
+    pub message: String,
+    /// What would have been accepted.
+    pub allowed: Option<String>,
+    /// What to do next.
+    pub hint: Option<String>,
+}
+
+/// Coarse class of a refusal; the API maps it to a status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RefusalKind {
+    /// The value itself is wrong.
+    Invalid,
+    /// A guardrail, quota or capacity says no.
+    Refused,
+    /// It names something that is not there.
+    NotFound,
+    /// It was right for a state that has passed.
+    Conflict,
+}
+
+impl Refusal {
+    /// A refusal of this kind.
+    pub fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+            allowed: None,
+            hint: None,
+        }
+    }
+
+    /// An invalid value.
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::new(RefusalKind::Invalid, message)
+    }
+
+    /// A rule says no.
+    pub fn refused(message: impl Into<String>) -> Self {
+        Self::new(RefusalKind::Refused, message)
+    }
+
+    /// Adds what is allowed.
+    pub fn allowed(mut self, allowed: impl Into<String>) -> Self {
+        self.allowed = Some(allowed.into());
+        self
+    }
+
+    /// Adds what to do next.
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+}

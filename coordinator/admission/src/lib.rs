@@ -1,0 +1,21 @@
+//! Admission control: fills in the defaults of a run or a release, and checks it against policy, quotas and hardware.
+//!
+//! These are pure functions of their arguments, and do not know the replicated state. `coordinator-core` calls them while it
+//! applies the log, so their results must be the same on every coordinator.
+
+mod context;
+mod discounts;
+mod error;
+mod format;
+mod hardware;
+pub mod policy;
+pub mod quotas;
+pub mod releases;
+pub mod runs;
+pub mod workload;
+
+pub use context::Surroundings;
+pub use discounts::{Selector, discounted_micro};
+pub use error::{Refusal, RefusalKind, ensure};
+pub use format::{gpus, list};
+pub use hardware::{DeviceDescription, DeviceWiring, Grant, Makes, NodeDescription};

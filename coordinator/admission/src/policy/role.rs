@@ -1,0 +1,65 @@
+//! The roles that a token can have.
+
+use serde::{Deserialize, Serialize};
+
+/// What a token may do; each includes what the one before may.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// Reads.
+    Viewer,
+    /// Submits and stops own runs.
+    Member,
+    /// Stops any run of the tenant.
+    TenantAdmin,
+    /// Everything.
+    PlatformAdmin,
+    /// An agent's session and nothing else; not a step of the ladder.
+    Agent,
+    /// What a gateway asks and tells, and nothing else; not a step of the ladder either.
+    Gateway,
+    /// A newcomer makes a token of their own by it, and may do nothing else.
+    Invitation,
+}
+
+impl Role {
+    /// As written in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Member => "member",
+            Self::TenantAdmin => "tenant-admin",
+            Self::PlatformAdmin => "platform-admin",
+            Self::Agent => "agent",
+            Self::Gateway => "gateway",
+            Self::Invitation => "invitation",
+        }
+    }
+
+    /// Reads [`Self::as_str`], but for an invitation: those are not made by a role's name.
+    pub fn parse(text: &str) -> Option<Self> {
+        [
+            Self::Viewer,
+            Self::Member,
+            Self::TenantAdmin,
+            Self::PlatformAdmin,
+            Self::Agent,
+            Self::Gateway,
+        ]
+        .into_iter()
+        .find(|role| role.as_str() == text)
+    }
+
+    /// Whether a user with this role may do what wants `needed`. Whoever is no user may do nothing of users'.
+    pub fn includes(self, needed: Self) -> bool {
+        if !self.is_a_users() || !needed.is_a_users() {
+            return self == needed;
+        }
+        self >= needed
+    }
+
+    /// Whether people have it.
+    pub fn is_a_users(self) -> bool {
+        !matches!(self, Self::Agent | Self::Gateway | Self::Invitation)
+    }
+}

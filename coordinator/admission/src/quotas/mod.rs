@@ -1,0 +1,13 @@
+//! The quota tree: guarantees, limits and borrowing.
+
+mod borrowing;
+mod dimension;
+mod exceptions;
+mod tenant;
+mod tree;
+
+pub use borrowing::*;
+pub use dimension::*;
+pub use exceptions::*;
+pub use tenant::*;
+pub use tree::*;

@@ -1,0 +1,408 @@
+//! Guardrails of deployments. Each rule has one tier: none can pass a hard one, some want a reason, and some
+//! a second person.
+//!
+//! Like [`super::resolve`] for runs, this fills in every default first and judges what came of it, so that no
+//! client passes a rule by leaving a field out. What its runs are charged to, and whether they could ever
+//! start, is judged where every other run is admitted.
+
+use super::request::{DeployRequest, Goal, Override, ReleaseSpec, Threshold};
+use super::scores::{ACCURACY, is_accuracy};
+use crate::context::Surroundings;
+use crate::error::Refusal;
+use crate::hardware::NodeDescription;
+use platform_spec::{ANY_FRAMEWORK, PoolName, ServingPolicy};
+
+/// What a reason looks like that tells somebody something a year later.
+pub const GOOD_REASON: &str =
+    "the nightly scoring of all customers needs the feature table in memory";
+/// Shorter ones say "test" or "needed".
+const SHORTEST_REASON: usize = 12;
+const LONGEST_REASON: usize = 1_000;
+/// Fewer replicas than that and one failure is an outage.
+const FEWEST_IN_PRODUCTION: u32 = 2;
+/// Frameworks that answer from a GPU where they have one; the packages of the others use the CPU alone.
+const FRAMEWORKS_ON_GPUS: [&str; 3] = ["pytorch", "tensorflow", "transformers"];
+/// As the registry of models has them.
+const FRAMEWORKS: [&str; 8] = [
+    "lightgbm",
+    "onnx",
+    "pickle",
+    "pytorch",
+    "sklearn",
+    "tensorflow",
+    "transformers",
+    "xgboost",
+];
+
+/// A deployment that has passed its guardrails.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AdmittedRelease {
+    /// With every default filled in.
+    pub spec: ReleaseSpec,
+    /// Why a second person has to agree; none: nobody has to.
+    pub needs_approval: Vec<String>,
+    /// Guardrails that warn.
+    pub warnings: Vec<String>,
+}
+
+/// Fills in defaults and checks every rule. `earlier_reasons` are those that this model's releases gave before.
+pub fn resolve<'a>(
+    around: Surroundings<'_>,
+    request: DeployRequest,
+    earlier_reasons: impl Iterator<Item = &'a str>,
+) -> Result<AdmittedRelease, Refusal> {
+    let policy = &around.policy.serving;
+    check_form(&request)?;
+    let spec = with_defaults(around, request);
+    check_replicas(policy, spec.replicas)?;
+    let excuses = wants_reason(policy, &spec);
+    if !excuses.is_empty() {
+        check_reason(spec.request.reason.as_deref(), &excuses, earlier_reasons)?;
+    }
+    let needs_approval = wants_approval(&spec);
+    let mut warnings = Vec::new();
+    if !spec.request.bypass_pipeline
+        && let Err(refusal) = check_score(&spec)
+    {
+        match spec.request.goal {
+            Goal::Production => return Err(refusal),
+            Goal::Staging => warnings.push(format!(
+                "{}; it will not come into production like this",
+                refusal.message
+            )),
+        }
+    }
+    // Another metric or a bypass gets a flawed model through the gate, but not unnoticed.
+    if let Some(score) = &spec.request.score
+        && let Some(flaw) = &score.flaw
+        && (spec.request.bypass_pipeline || !is_accuracy(&score.metric))
+    {
+        warnings.push(format!(
+            "{} v{} {flaw}",
+            spec.request.model, spec.request.version
+        ));
+    }
+    Ok(AdmittedRelease {
+        spec,
+        needs_approval,
+        warnings,
+    })
+}
+
+fn check_form(request: &DeployRequest) -> Result<(), Refusal> {
+    let overrides = &request.overrides;
+    if overrides.replicas == Some(0) {
+        return Err(Refusal::invalid("0 replicas serve nothing")
+            .allowed("1 or more")
+            .hint(format!(
+                "to stop serving it: platform deployments stop {}",
+                request.model
+            )));
+    }
+    if overrides.cpu_milli == Some(0) || overrides.memory_mib == Some(0) {
+        return Err(
+            Refusal::invalid("a replica without CPU or memory cannot run")
+                .allowed("more than 0, as in --override memory=32G"),
+        );
+    }
+    let bound = overrides
+        .threshold
+        .as_ref()
+        .map(|threshold| threshold.bound);
+    if bound.is_some_and(|bound| !bound.is_finite()) {
+        return Err(
+            Refusal::invalid("a threshold that is no number says nothing")
+                .allowed("a number, as in --override metric='rmse<=3.5'"),
+        );
+    }
+    Ok(())
+}
+
+fn with_defaults(around: Surroundings<'_>, request: DeployRequest) -> ReleaseSpec {
+    let policy = &around.policy.serving;
+    let pool = request.pool.clone().unwrap_or_else(PoolName::default_pool);
+    let makes: Vec<&NodeDescription> = around
+        .makes
+        .get(&pool)
+        .into_iter()
+        .flat_map(|makes| makes.keys().map(|make| &**make))
+        .collect();
+    let asked = &request.overrides;
+    let replicas = asked.replicas.unwrap_or(policy.replicas);
+    let has_devices = makes.iter().any(|make| !make.devices.is_empty());
+    let uses_gpus = has_devices && FRAMEWORKS_ON_GPUS.contains(&request.framework.as_str());
+    let gpus = if uses_gpus { policy.gpus } else { 0 };
+    let (cpu_milli, memory_mib) = sized_to(policy, replicas, &makes);
+    let threshold = least_accuracy(policy);
+    let mut overrides = Vec::new();
+    let mut note = |key: &str, before: String, after: Option<String>| {
+        let changed = after.filter(|after| *after != before);
+        overrides.extend(changed.map(|after| Override {
+            key: key.to_owned(),
+            before,
+            after,
+        }));
+    };
+    let text = |value: Option<u64>, unit: &str| {
+        value.map_or_else(
+            || "what the node has to spare".to_owned(),
+            |value| format!("{value}{unit}"),
+        )
+    };
+    note(
+        "replicas",
+        policy.replicas.to_string(),
+        asked.replicas.map(|n| n.to_string()),
+    );
+    note("gpus", gpus.to_string(), asked.gpus.map(|n| n.to_string()));
+    note(
+        "cpu",
+        text(cpu_milli, "m"),
+        asked.cpu_milli.map(|n| text(Some(n), "m")),
+    );
+    note(
+        "memory",
+        text(memory_mib, "M"),
+        asked.memory_mib.map(|n| text(Some(n), "M")),
+    );
+    note(
+        "metric",
+        threshold.to_string(),
+        asked.threshold.as_ref().map(ToString::to_string),
+    );
+    ReleaseSpec {
+        image: policy.image(&request.framework).cloned(),
+        replicas,
+        gpus: Some(asked.gpus.unwrap_or(gpus)),
+        cpu_milli: asked.cpu_milli.or(cpu_milli),
+        memory_mib: asked.memory_mib.or(memory_mib),
+        threshold: asked.threshold.clone().unwrap_or(threshold),
+        overrides,
+        request,
+    }
+}
+
+/// What the metric of a model has to be unless another is named.
+pub fn least_accuracy(policy: &ServingPolicy) -> Threshold {
+    Threshold {
+        metric: ACCURACY.to_owned(),
+        at_least: true,
+        bound: policy.least_accuracy,
+    }
+}
+
+/// CPU and memory by default, as far as the pool's largest node can hold a release and the one that replaces
+/// it: on a small machine replicas share the CPU, and none may take all the memory.
+fn sized_to(
+    policy: &ServingPolicy,
+    replicas: u32,
+    makes: &[&NodeDescription],
+) -> (Option<u64>, Option<u64>) {
+    let at_once = 2 * u64::from(replicas.max(1));
+    let largest =
+        |of: fn(&NodeDescription) -> u64| makes.iter().map(|make| of(make)).max().unwrap_or(0);
+    let cpu_milli = largest(|make| make.cpu_milli);
+    let memory_mib = largest(|make| make.memory_mib);
+    let has_cpu = cpu_milli >= policy.cpu_milli.saturating_mul(at_once);
+    (
+        has_cpu.then_some(policy.cpu_milli),
+        // One part more, for what else runs there.
+        Some(policy.memory_mib.min(memory_mib / (at_once + 1)).max(1)),
+    )
+}
+
+/// The hard rule on replicas, for a new release and for one that is scaled.
+pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Refusal> {
+    if replicas <= policy.most_replicas {
+        return Ok(());
+    }
+    Err(Refusal::refused(format!(
+        "{replicas} replicas are asked for, and no release may have more than {}",
+        policy.most_replicas
+    ))
+    .allowed(format!("1 to {}", policy.most_replicas))
+    .hint("no reason passes this one; an administrator changes it for everybody: platform policy set --serving most-replicas=N"))
+}
+
+/// What goes beyond the defaults, in words.
+fn wants_reason(policy: &ServingPolicy, spec: &ReleaseSpec) -> Vec<String> {
+    let asked = &spec.request.overrides;
+    let mut excuses = Vec::new();
+    let mut beyond = |key: &str, asked: Option<u64>, usual: u64| {
+        if let Some(asked) = asked.filter(|asked| *asked > usual) {
+            excuses.push(format!("{key}={asked} instead of {usual}"));
+        }
+    };
+    beyond(
+        "replicas",
+        asked.replicas.map(u64::from),
+        policy.replicas.into(),
+    );
+    beyond("gpus", asked.gpus.map(u64::from), policy.gpus.into());
+    beyond("cpu", asked.cpu_milli, policy.cpu_milli);
+    beyond("memory", asked.memory_mib, policy.memory_mib);
+    if let Some(threshold) = &asked.threshold {
+        let is_stricter = threshold.metric == ACCURACY
+            && threshold.at_least
+            && threshold.bound >= policy.least_accuracy;
+        if !is_stricter {
+            excuses.push(format!(
+                "{threshold} instead of {ACCURACY}>={}",
+                policy.least_accuracy
+            ));
+        }
+    }
+    if spec.request.is_stateful && is_thin_in_production(spec) {
+        excuses.push("one replica in production, as the model is stateful".to_owned());
+    }
+    excuses
+}
+
+fn is_thin_in_production(spec: &ReleaseSpec) -> bool {
+    spec.request.goal == Goal::Production && spec.replicas < FEWEST_IN_PRODUCTION
+}
+
+/// Why a second person has to agree.
+fn wants_approval(spec: &ReleaseSpec) -> Vec<String> {
+    let mut needs = Vec::new();
+    if is_thin_in_production(spec) && !spec.request.is_stateful {
+        needs.push(format!(
+            "{} replica in production, and the model is not stateful",
+            spec.replicas
+        ));
+    }
+    if spec.request.bypass_pipeline {
+        needs.push("it is served without having been tried".to_owned());
+    }
+    needs
+}
+
+/// Whether a reason says something, and something of this change.
+pub fn check_reason<'a>(
+    reason: Option<&str>,
+    excuses: &[String],
+    mut earlier: impl Iterator<Item = &'a str>,
+) -> Result<(), Refusal> {
+    let what = excuses.join(", ");
+    let example = format!("say why, as in: --reason \"{GOOD_REASON}\"");
+    let plain = |text: &str| {
+        text.split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
+            .to_lowercase()
+    };
+    let given = plain(reason.unwrap_or_default());
+    if given.is_empty() {
+        return Err(Refusal::refused(format!("{what}: this wants a reason")).hint(example));
+    }
+    let letters = given
+        .chars()
+        .filter(|letter| letter.is_alphabetic())
+        .count();
+    if letters < SHORTEST_REASON || given.len() > LONGEST_REASON {
+        return Err(Refusal::refused(format!("{what}: {given:?} is no reason"))
+            .allowed(format!(
+                "{SHORTEST_REASON} letters to {LONGEST_REASON} bytes"
+            ))
+            .hint(example));
+    }
+    if given == plain(GOOD_REASON) {
+        return Err(
+            Refusal::refused(format!("{what}: the reason is the example's"))
+                .allowed("your own reason"),
+        );
+    }
+    if earlier.any(|before| plain(before) == given) {
+        return Err(Refusal::refused(format!(
+            "{what}: an earlier release gave the very same reason"
+        ))
+        .allowed("what is different this time, or that nothing is and why"));
+    }
+    Ok(())
+}
+
+/// Whether the model was good enough when it was trained.
+fn check_score(spec: &ReleaseSpec) -> Result<(), Refusal> {
+    let (model, version) = (&spec.request.model, spec.request.version);
+    let threshold = &spec.threshold;
+    let other =
+        "for a model that is judged by something else: --override metric='rmse<=3.5' --reason WHY";
+    let Some(score) = &spec.request.score else {
+        return Err(Refusal::refused(format!(
+            "{model} v{version} needs {threshold}, and the run that trained it logged no {}",
+            threshold.metric
+        ))
+        .allowed(format!("a model whose run logged {}", threshold.metric))
+        .hint(format!(
+            "log it where you train: run.log_metrics({{\"{}\": ...}}); {other}",
+            threshold.metric
+        )));
+    };
+    if let Some(flaw) = &score.flaw
+        && is_accuracy(&score.metric)
+    {
+        return Err(Refusal::refused(format!("{model} v{version} {flaw}"))
+            .allowed("an accuracy above the share of the largest class, and a recall above 0 for every class")
+            .hint(
+                "train a better version, or judge it by a metric that suits rare classes: \
+                 --override metric='balanced_accuracy>=0.7' --reason WHY",
+            ));
+    }
+    if threshold.is_met_by(score.value) {
+        return Ok(());
+    }
+    Err(Refusal::refused(format!(
+        "{model} v{version} has {} {}, and needs {threshold}",
+        score.metric, score.value
+    ))
+    .allowed(threshold.to_string())
+    .hint(format!(
+        "train a better version, or serve this one in staging; the last value that was logged counts, so log it again \
+         after going back to earlier weights; {other}"
+    )))
+}
+
+/// Whether a policy of serving could be kept.
+pub fn check_policy(policy: &ServingPolicy) -> Result<(), Refusal> {
+    let is_known = |framework: &str| framework == ANY_FRAMEWORK || FRAMEWORKS.contains(&framework);
+    if let Some(unknown) = policy.images.keys().find(|name| !is_known(name)) {
+        return Err(
+            Refusal::invalid(format!("no model is of framework {unknown:?}"))
+                .allowed(format!("{}, {ANY_FRAMEWORK}", FRAMEWORKS.join(", "))),
+        );
+    }
+    if let Some(image) = policy.images.values().find(|image| !is_name(image)) {
+        return Err(Refusal::invalid(format!("{image:?} names no image"))
+            .allowed("such as registry.example/team/image@sha256:…"));
+    }
+    let is_possible = policy.replicas >= 1
+        && policy.replicas <= policy.most_replicas
+        && policy.most_replicas <= MOST_REPLICAS
+        && policy.cpu_milli > 0
+        && policy.memory_mib > 0
+        && (0.0..=1.0).contains(&policy.least_accuracy)
+        && policy.busy_percent <= BUSIEST_PERCENT
+        && (SHORTEST_APPROVAL_MS..=LONGEST_APPROVAL_MS).contains(&policy.approval_within_ms);
+    if is_possible {
+        return Ok(());
+    }
+    Err(Refusal::invalid("these settings of serving cannot be kept").allowed(format!(
+        "replicas from 1 to most-replicas, those up to {MOST_REPLICAS}; cpu and memory above 0; least-accuracy \
+         from 0 to 1; approval-within from 1 min to 30 d; busy from 0 to {BUSIEST_PERCENT} %"
+    )))
+}
+
+/// Busier than that, and requests wait for ever longer.
+const BUSIEST_PERCENT: u32 = 95;
+/// As far as the state has to know: the grammar is looked at before this, and by who hands it to an engine.
+fn is_name(image: &str) -> bool {
+    (1..=LONGEST_IMAGE_BYTES).contains(&image.len())
+        && image.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// A repository, a tag and a digest at their longest.
+const LONGEST_IMAGE_BYTES: usize = 512;
+/// Each is a run of its own.
+const MOST_REPLICAS: u32 = 1_000;
+const SHORTEST_APPROVAL_MS: u64 = 60 * 1000;
+const LONGEST_APPROVAL_MS: u64 = 30 * 24 * 3_600 * 1000;

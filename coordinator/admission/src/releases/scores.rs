@@ -1,0 +1,332 @@
+//! By which of its metrics a model is judged: what was measured on rows that it was not trained on, whatever its
+//! framework calls that.
+
+use super::request::{Score, Threshold};
+use std::collections::BTreeMap;
+
+/// What frameworks call the accuracy of a classifier.
+const ACCURACIES: [&str; 6] = [
+    ACCURACY,
+    "acc",
+    "accuracy_score",
+    "binary_accuracy",
+    "categorical_accuracy",
+    "sparse_categorical_accuracy",
+];
+
+/// Names for the accuracy of always predicting the most frequent class.
+const BASELINES: [&str; 7] = [
+    "largest_class_share",
+    "majority_class_share",
+    "majority_baseline",
+    "majority_accuracy",
+    "majority_class_accuracy",
+    "majority_baseline_accuracy",
+    "dummy_accuracy",
+];
+/// Words in the names of metrics that are 0 when no row of some class is predicted correctly.
+const RECALLS: [&str; 4] = ["recall", "sensitivity", "specificity", "f1"];
+/// With one of these words, a metric is not the model's own recall: `dummy_recall`, `recall_std`.
+const NOT_RECALLS: [&str; 12] = [
+    "at",
+    "baseline",
+    "delta",
+    "diff",
+    "difference",
+    "dummy",
+    "gap",
+    "loss",
+    "majority",
+    "std",
+    "threshold",
+    "var",
+];
+/// Accuracy and baseline may have been computed with different precision.
+const ROUNDING: f64 = 1e-6;
+
+/// On which rows a metric was measured, by its name. The later ones say more of how good a model is: validation rows
+/// have chosen it, test rows have not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rows {
+    Training,
+    /// Its name does not say.
+    Unnamed,
+    Validation,
+    Test,
+}
+
+fn rows(word: &str) -> Option<Rows> {
+    match word {
+        "train" | "training" => Some(Rows::Training),
+        "val" | "valid" | "validation" | "eval" | "evaluation" | "dev" => Some(Rows::Validation),
+        "test" | "testing" | "holdout" => Some(Rows::Test),
+        _ => None,
+    }
+}
+
+/// A metric's name in its parts: `val_accuracy`, `accuracy/val` and LightGBM's `valid_0's accuracy` are all the
+/// accuracy on validation rows.
+fn parts(name: &str) -> (Rows, String) {
+    let lower = name.to_lowercase();
+    let mut words: Vec<&str> = lower
+        .split(|letter: char| !letter.is_alphanumeric())
+        .filter(|word| !word.is_empty())
+        .collect();
+    // PyTorch Lightning's name for the mean over an epoch.
+    if words.len() > 1 && words.last() == Some(&"epoch") {
+        words.pop();
+    }
+    let Some(at) = words.iter().position(|word| rows(word).is_some()) else {
+        return (Rows::Unnamed, words.join("_"));
+    };
+    let found = rows(words.remove(at)).unwrap_or(Rows::Unnamed);
+    // The number of a set of rows: `valid_0's`, `validation_1-`.
+    if words
+        .get(at)
+        .is_some_and(|word| word.bytes().all(|byte| byte.is_ascii_digit()))
+    {
+        words.remove(at);
+        if words.get(at) == Some(&"s") {
+            words.remove(at);
+        }
+    }
+    (found, words.join("_"))
+}
+
+/// Whether a metric is an accuracy, on whichever rows.
+pub fn is_accuracy(name: &str) -> bool {
+    ACCURACIES.contains(&parts(name).1.as_str())
+}
+
+/// What a model is judged by: of the last values of its metrics that the threshold may mean, one on test rows, else one
+/// on validation rows, else one that does not say; of several sets of rows the worst. A threshold whose metric names its
+/// rows itself means that one alone.
+pub fn judged_by<'a>(
+    threshold: &Threshold,
+    metrics: impl Iterator<Item = (&'a str, f64)>,
+) -> Option<Score> {
+    let (asked_rows, asked) = parts(&threshold.metric);
+    let is_accuracy = ACCURACIES.contains(&asked.as_str());
+    let means = |name: &str| {
+        let (found, metric) = parts(name);
+        let is_same = metric == asked || is_accuracy && ACCURACIES.contains(&metric.as_str());
+        let is_meant = match asked_rows {
+            Rows::Unnamed => found != Rows::Training && is_same,
+            _ => name == threshold.metric,
+        };
+        is_meant.then_some(found)
+    };
+    // Accuracy is a part of one. Who logs 91.2 means hundredths.
+    let in_percent = is_accuracy && threshold.bound <= 1.0;
+    let value_of = |value: f64| match value {
+        _ if !value.is_finite() => f64::NAN,
+        _ if in_percent && value > 1.0 => value / 100.0,
+        _ => value,
+    };
+    // Larger is worse, and what is no number is the worst.
+    let badness = |value: f64| match value {
+        _ if value.is_nan() => f64::INFINITY,
+        _ if threshold.at_least => -value,
+        _ => value,
+    };
+    metrics
+        .filter_map(|(name, value)| Some((means(name)?, name, value_of(value))))
+        .max_by(|(rows, _, value), (other_rows, _, other)| {
+            rows.cmp(other_rows)
+                .then(badness(*value).total_cmp(&badness(*other)))
+        })
+        .map(|(_, name, value)| Score {
+            metric: name.to_owned(),
+            value,
+            flaw: None,
+        })
+}
+
+/// Why a classifier's accuracy is misleading: it does not beat the majority baseline, or a class has recall 0.
+pub fn flaw<'a>(metrics: impl Iterator<Item = (&'a str, f64)> + Clone) -> Option<String> {
+    let any_accuracy = Threshold {
+        metric: ACCURACY.to_owned(),
+        at_least: true,
+        bound: 0.0,
+    };
+    let accuracy = judged_by(&any_accuracy, metrics.clone())?;
+    let baselines = held_out(metrics.clone(), |name| BASELINES.contains(&name));
+    let unbeaten = baselines.into_iter().find_map(|(name, value)| {
+        let share = if value > 1.0 { value / 100.0 } else { value };
+        (accuracy.value <= share + ROUNDING).then(|| {
+            format!(
+                "is no better than always predicting the largest class ({} {:.4}, {name} {share:.4})",
+                accuracy.metric, accuracy.value
+            )
+        })
+    });
+    let recalls = held_out(metrics, |name| {
+        let has = |words: &[&str]| name.split('_').any(|word| words.contains(&word));
+        has(&RECALLS) && !has(&NOT_RECALLS)
+    });
+    let missed = recalls.into_iter().find(|(_, value)| *value == 0.0);
+    let missed = missed.map(|(name, _)| format!("misses every row of a class ({name} 0)"));
+    let flaws: Vec<String> = unbeaten.into_iter().chain(missed).collect();
+    (!flaws.is_empty()).then(|| flaws.join(" and "))
+}
+
+/// The matching metrics of test rows, else of validation rows, else those whose name does not say.
+fn held_out<'a>(
+    metrics: impl Iterator<Item = (&'a str, f64)>,
+    matches: impl Fn(&str) -> bool,
+) -> Vec<(&'a str, f64)> {
+    let mut by_rows: BTreeMap<Rows, Vec<_>> = BTreeMap::new();
+    for (name, value) in metrics {
+        let (rows, metric) = parts(name);
+        if rows != Rows::Training && matches(&metric) {
+            by_rows.entry(rows).or_default().push((name, value));
+        }
+    }
+    by_rows.into_values().next_back().unwrap_or_default()
+}
+
+/// The metric by which models are judged unless another is named.
+pub const ACCURACY: &str = "accuracy";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn threshold(metric: &str, at_least: bool, bound: f64) -> Threshold {
+        Threshold {
+            metric: metric.to_owned(),
+            at_least,
+            bound,
+        }
+    }
+
+    fn judged(threshold: &Threshold, metrics: &[(&str, f64)]) -> Option<(String, f64)> {
+        let score = judged_by(threshold, metrics.iter().copied())?;
+        Some((score.metric, score.value))
+    }
+
+    #[test]
+    fn accuracy_is_flawed_at_the_majority_baseline_or_with_recall_zero() {
+        for (others, is_flawed) in [
+            (&[("largest_class_share", 0.98)][..], true),
+            (&[("test_largest_class_share", 0.97)], true),
+            (&[("majority_baseline", 98.0)], true),
+            (&[("majority_baseline", 60.0)], false),
+            (&[("largest_class_share", 0.96), ("recall", 0.4)], false),
+            (&[("largest_class_share", 0.6), ("recall", 0.0)], true),
+            (&[("recall/ok", 1.0), ("recall/fraud", 0.0)], true),
+            (&[("val_f1_score", 0.0)], true),
+            (&[("val_recall", 0.0), ("test_recall", 0.5)], false),
+            (&[("train_recall", 0.0), ("dummy_recall", 0.0)], false),
+            (&[("recall_std", 0.0)], false),
+            (&[], false),
+        ] {
+            let found = flaw(others.iter().copied().chain([("test_accuracy", 0.97)]));
+            assert_eq!(found.is_some(), is_flawed, "{others:?}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn what_was_measured_on_other_rows_than_those_of_the_training_counts() {
+        let accuracy = threshold("accuracy", true, 0.75);
+        let loss = threshold("loss", false, 0.5);
+        let keras = [
+            ("accuracy", 0.99),
+            ("loss", 0.01),
+            ("val_accuracy", 0.31),
+            ("val_loss", 4.2),
+        ];
+        for (asked, metrics, expected) in [
+            (&accuracy, &keras[..], Some(("val_accuracy", 0.31))),
+            (&loss, &keras, Some(("val_loss", 4.2))),
+            (
+                &threshold("val_loss", false, 1.0),
+                &keras,
+                Some(("val_loss", 4.2)),
+            ),
+            // Nothing but a name without rows: people measure as they should.
+            (
+                &accuracy,
+                &[("accuracy", 0.9), ("loss", 0.3)],
+                Some(("accuracy", 0.9)),
+            ),
+            (
+                &accuracy,
+                &[("train_accuracy", 0.9), ("training_accuracy", 0.9)],
+                None,
+            ),
+            (
+                &threshold("train_accuracy", true, 0.5),
+                &[("train_accuracy", 0.9)],
+                Some(("train_accuracy", 0.9)),
+            ),
+            (
+                &accuracy,
+                &[("val_accuracy", 0.9), ("test_accuracy", 0.4)],
+                Some(("test_accuracy", 0.4)),
+            ),
+            (
+                &accuracy,
+                &[("eval_accuracy", 0.4), ("train_accuracy", 0.9)],
+                Some(("eval_accuracy", 0.4)),
+            ),
+            (
+                &accuracy,
+                &[("train_acc", 0.9), ("val_acc_epoch", 0.4)],
+                Some(("val_acc_epoch", 0.4)),
+            ),
+            (
+                &accuracy,
+                &[("accuracy/train", 0.9), ("accuracy/val", 0.4)],
+                Some(("accuracy/val", 0.4)),
+            ),
+            (
+                &accuracy,
+                &[("accuracy", 0.9), ("val_sparse_categorical_accuracy", 0.4)],
+                Some(("val_sparse_categorical_accuracy", 0.4)),
+            ),
+            (
+                &threshold("binary_logloss", false, 0.5),
+                &[
+                    ("training's binary_logloss", 0.1),
+                    ("valid_0's binary_logloss", 0.4),
+                    ("valid_1's binary_logloss", 0.7),
+                ],
+                Some(("valid_1's binary_logloss", 0.7)),
+            ),
+            (
+                &threshold("rmse", false, 3.5),
+                &[("validation_0-rmse", 5.0), ("rmse", 1.0)],
+                Some(("validation_0-rmse", 5.0)),
+            ),
+            (&threshold("auc", true, 0.5), &keras, None),
+            // In hundredths, and what is no share of anything.
+            (
+                &accuracy,
+                &[("val_accuracy", 31.0)],
+                Some(("val_accuracy", 0.31)),
+            ),
+            (
+                &threshold("accuracy", true, 75.0),
+                &[("val_accuracy", 91.0)],
+                Some(("val_accuracy", 91.0)),
+            ),
+        ] {
+            let expected = expected.map(|(metric, value): (&str, f64)| (metric.to_owned(), value));
+            assert_eq!(judged(asked, metrics), expected, "{asked} of {metrics:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_number_never_passes() {
+        for at_least in [true, false] {
+            let asked = threshold("accuracy", at_least, 0.75);
+            for odd in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
+                let metrics = [("valid_0-accuracy", 0.75), ("valid_1-accuracy", odd)];
+                let (metric, value) = judged(&asked, &metrics).expect("there is one");
+                assert_eq!(metric, "valid_1-accuracy");
+                assert!(!asked.is_met_by(value), "{value}");
+            }
+        }
+    }
+}

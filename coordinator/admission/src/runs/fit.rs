@@ -1,0 +1,262 @@
+//! Whether a member fits a node: an empty one (can it ever run?) or as it is now (can it run here?).
+
+use crate::error::Refusal;
+use crate::format::gpus;
+use crate::hardware::{DeviceDescription, NodeDescription};
+use crate::policy::Policy;
+use crate::workload::{MemberDemand, WorkloadSpec};
+use platform_spec::PoolName;
+
+/// The first thing a node lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shortfall {
+    /// Lost, cordoned or draining.
+    NotReady,
+    /// It does not offer the runtime.
+    Runtime,
+    /// No device of that model.
+    Model,
+    /// Devices of that model, but none with so much memory.
+    DeviceMemory,
+    /// Too few devices free, or with enough left.
+    Devices,
+    /// It would fit if nothing of shared devices were kept for the driver.
+    DriverReserve,
+    /// Reserved CPU.
+    Cpu,
+    /// Reserved memory.
+    Memory,
+}
+
+impl Shortfall {
+    /// In words, for counts of nodes.
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::NotReady => "not ready (cordoned, draining, lost or unfit)",
+            Self::Runtime => "runtime not offered",
+            Self::Model => "model mismatch",
+            Self::DeviceMemory => "GPU memory exhausted",
+            Self::Devices => "GPUs exhausted",
+            Self::DriverReserve => "GPU memory exhausted but for the driver's reserve",
+            Self::Cpu => "CPU exhausted",
+            Self::Memory => "memory exhausted",
+        }
+    }
+}
+
+/// Whether a rank fits a node, given which devices are free and how much CPU and memory is reserved.
+pub fn fits(
+    description: &NodeDescription,
+    demand: &MemberDemand,
+    is_free: impl Fn(usize) -> bool,
+    cpu_reserved_milli: u64,
+    memory_reserved_mib: u64,
+) -> Result<(), Shortfall> {
+    if !description.runtimes.contains(demand.runtime) {
+        return Err(Shortfall::Runtime);
+    }
+    if demand.devices > 0 {
+        let (mut of_model, mut large_enough, mut free) = (0, 0, 0);
+        for (position, device) in description.devices.iter().enumerate() {
+            if !demand.accepts(&device.model) {
+                continue;
+            }
+            of_model += 1;
+            if demand.memory_on(device.memory_mib) > demand.memory_given_out(device.memory_mib) {
+                continue;
+            }
+            large_enough += 1;
+            free += u32::from(is_free(position));
+        }
+        if of_model == 0 {
+            return Err(Shortfall::Model);
+        }
+        if large_enough == 0 {
+            return Err(Shortfall::DeviceMemory);
+        }
+        if free < demand.devices {
+            return Err(Shortfall::Devices);
+        }
+    }
+    if cpu_reserved_milli.saturating_add(demand.cpu_milli) > description.cpu_milli {
+        return Err(Shortfall::Cpu);
+    }
+    if memory_reserved_mib.saturating_add(demand.memory_mib) > description.memory_mib {
+        return Err(Shortfall::Memory);
+    }
+    Ok(())
+}
+
+/// Refuses what no set of nodes of the pool could ever hold, with the largest that would fit. Looks at
+/// makes of nodes, each with how many there are.
+pub fn check_ever_fits(
+    policy: &Policy,
+    pool: &PoolName,
+    makes: &[(&NodeDescription, u32)],
+    spec: &WorkloadSpec,
+    demand: &MemberDemand,
+) -> Result<(), Refusal> {
+    let mut fitting = 0_u32;
+    let mut worst: Vec<Shortfall> = Vec::new();
+    for (make, count) in makes {
+        match fits(make, demand, |_| true, 0, 0) {
+            Ok(()) => fitting = fitting.saturating_add(*count),
+            Err(shortfall) => worst.push(shortfall),
+        }
+    }
+    if fitting >= spec.nodes {
+        return Ok(());
+    }
+    if fitting > 0 {
+        return Err(Refusal::refused(format!(
+            "{} nodes are asked for, and pool {pool} has {fitting} that can hold a member",
+            spec.nodes
+        ))
+        .allowed(format!("up to --nodes {fitting}")));
+    }
+    // The last shortfall in the order of checks came closest to fitting: speak of that one.
+    let closest = worst.iter().max().copied().unwrap_or(Shortfall::Devices);
+    // Releases, and runs that name several pools, keep a refusal's words in the state: theirs stay as they are.
+    let keeps_words = spec.serving.is_some() || !spec.fallback_pools.is_empty();
+    let would_fit = |runtime| {
+        let demand = MemberDemand {
+            runtime,
+            ..demand.clone()
+        };
+        let mut makes = makes.iter();
+        makes.any(|(make, _)| fits(make, &demand, |_| true, 0, 0).is_ok())
+    };
+    if closest > Shortfall::Runtime
+        && !keeps_words
+        && ["process", "docker"].into_iter().any(would_fit)
+    {
+        return Err(Refusal::refused(format!(
+            "no node of pool {pool} that could hold it offers the {} runtime",
+            demand.runtime
+        ))
+        .hint(without_its_runtime(policy, makes, spec)));
+    }
+    let matching = || {
+        makes
+            .iter()
+            .flat_map(|(make, _)| &make.devices)
+            .filter(|device| demand.accepts(&device.model))
+    };
+    Err(match closest {
+        Shortfall::Runtime | Shortfall::NotReady => Refusal::refused(format!(
+            "no node of pool {pool} offers the {} runtime",
+            demand.runtime
+        ))
+        .hint(without_its_runtime(policy, makes, spec)),
+        Shortfall::Model => Refusal::refused(format!("pool {pool} has no GPUs"))
+            .allowed("--gpus 0")
+            .hint("choose a pool with GPUs: platform pools list"),
+        Shortfall::DeviceMemory => too_much_memory(pool, demand, matching()),
+        Shortfall::Devices | Shortfall::DriverReserve => {
+            let largest = makes
+                .iter()
+                .map(|(make, _)| {
+                    make.devices
+                        .iter()
+                        .filter(|device| {
+                            demand.accepts(&device.model)
+                                && demand.memory_on(device.memory_mib)
+                                    <= demand.memory_given_out(device.memory_mib)
+                        })
+                        .count()
+                })
+                .max()
+                .unwrap_or(0);
+            Refusal::refused(format!(
+                "{} GPUs on one node are asked for, and the largest node of pool {pool} has {largest} that match",
+                gpus(demand.gpu_milli())
+            ))
+            .allowed(format!("up to --gpus {largest}"))
+            .hint("ask for less, or for several nodes with --nodes N")
+        }
+        Shortfall::Cpu => {
+            let largest = makes
+                .iter()
+                .map(|(make, _)| make.cpu_milli)
+                .max()
+                .unwrap_or(0);
+            Refusal::refused(format!(
+                "{} CPUs are asked for, and the largest node of pool {pool} has {}",
+                gpus(demand.cpu_milli),
+                gpus(largest)
+            ))
+            .allowed(format!("up to --cpus {}", gpus(largest)))
+        }
+        Shortfall::Memory => {
+            let largest = makes
+                .iter()
+                .map(|(make, _)| make.memory_mib)
+                .max()
+                .unwrap_or(0);
+            Refusal::refused(format!(
+                "{} MiB of memory are asked for, and the largest node of pool {pool} has {largest} MiB",
+                demand.memory_mib
+            ))
+            .allowed(format!("up to --memory {largest}M"))
+        }
+    })
+}
+
+/// What to do where no node of a pool offers the runtime that a run wants.
+fn without_its_runtime(
+    policy: &Policy,
+    makes: &[(&NodeDescription, u32)],
+    spec: &WorkloadSpec,
+) -> &'static str {
+    let offers = |runtime: &str| {
+        let mut makes = makes.iter();
+        makes.any(|(make, _)| make.runtimes.contains(runtime))
+    };
+    match (&spec.serving, &spec.image) {
+        (Some(_), None) => {
+            "have an administrator name an image for served models: platform policy set --serving image.default=IMAGE"
+        }
+        (Some(_), Some(_)) => {
+            "choose another pool; images for served models are the policy's: platform policy show"
+        }
+        (None, None) if offers("docker") => {
+            "its nodes take containers alone: add --image IMAGE, or have an administrator name one for all runs: \
+             platform policy set --default-image IMAGE"
+        }
+        (None, Some(_)) if spec.image == policy.default_image => {
+            "runs that name no image are in containers by the policy (platform policy show): choose another pool"
+        }
+        (None, Some(_)) if offers("process") && policy.default_image.is_none() => {
+            "leave out --image to use the process runtime, or choose another pool"
+        }
+        (None, _) => "choose another pool: platform pools list",
+    }
+}
+
+/// The refusal of more memory of each device than any of these gives out.
+fn too_much_memory<'a>(
+    pool: &PoolName,
+    demand: &MemberDemand,
+    matching: impl Iterator<Item = &'a DeviceDescription>,
+) -> Refusal {
+    let largest_mib = matching.map(|device| device.memory_mib).max().unwrap_or(0);
+    let given_out_mib = demand.memory_given_out(largest_mib);
+    let asked = match demand.gpu_memory_mib {
+        Some(asked_mib) => format!("{asked_mib} MiB of GPU memory are asked for"),
+        None => "a part of a GPU is asked for".to_owned(),
+    };
+    let largest = format!("the largest GPU of pool {pool} has {largest_mib} MiB");
+    if given_out_mib == largest_mib {
+        return Refusal::refused(format!("{asked}, and {largest}"))
+            .allowed(format!("up to --gpu-memory {largest_mib}M"));
+    }
+    let refusal = Refusal::refused(format!(
+        "{asked}, and {largest}, of which {} MiB are kept for the driver where runs share it",
+        demand.gpu_memory_reserve_mib
+    ));
+    let whole = "a whole GPU, and all of its memory, with --gpus 1";
+    match given_out_mib {
+        0 => refusal.allowed(whole),
+        _ => refusal.allowed(format!("up to --gpu-memory {given_out_mib}M, or {whole}")),
+    }
+}

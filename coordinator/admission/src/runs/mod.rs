@@ -1,0 +1,19 @@
+//! Admission of runs and arrays. [`resolve()`] is the entry point.
+
+pub mod arrays;
+mod fit;
+mod limits;
+mod memory_caps;
+mod nodes;
+mod pools;
+pub mod priorities;
+mod resolve;
+mod tags;
+mod validation;
+
+pub use fit::{Shortfall, fits};
+pub use memory_caps::{gpu_memory_sums, least_memory_mib};
+pub use nodes::{default_gpus, never_fits};
+pub use pools::{Admitted, unknown_pool};
+pub use resolve::resolve;
+pub use validation::{check_image, check_package_index};

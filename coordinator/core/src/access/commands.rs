@@ -1,0 +1,285 @@
+//! Commands that grant, renew and revoke access.
+
+use super::types::Token;
+use crate::audit::Record;
+use crate::notifications::ChannelOwner;
+use crate::schedules::{ScheduleKey, SchedulePause};
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::policy::Role;
+use coordinator_admission::{Refusal, RefusalKind, ensure};
+use platform_spec::{
+    DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, INVITATIONS_LEVEL, LEADER, PEOPLE_LEVEL, TenantName,
+    UserName,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Give a token a new expiry time. Its secret stays the same.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RenewToken {
+    /// Id of the token.
+    pub id: String,
+    /// New expiry time.
+    pub expires_us: u64,
+}
+
+impl Applied for RenewToken {
+    fn feature_level(&self) -> u32 {
+        INTEGRITY_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let (hash, token) = state.token_entry(&self.id)?;
+        let account = state.account(&token.user);
+        let is_session = account.is_ok_and(|account| account.sessions.contains_key(hash));
+        let renewed = Token {
+            expires_us: Some(self.expires_us),
+            ..token.clone()
+        };
+        for (applies, reason) in [
+            (token.revoked, "it is revoked"),
+            (token.expires_us.is_none(), "it never expires"),
+            (token.role == Role::Invitation, "it is an invitation"),
+            (is_session, "single sign-on renews it"),
+            (
+                self.expires_us <= state.time_us,
+                "the new expiry time has passed",
+            ),
+            (
+                !state.is_valid(&renewed, state.time_us),
+                "its owner has no access",
+            ),
+        ] {
+            ensure(!applies, || {
+                Refusal::new(
+                    RefusalKind::Conflict,
+                    format!("{} cannot be renewed: {reason}", self.id),
+                )
+            })?;
+        }
+        let hash = hash.clone();
+        state.tokens.insert(hash, renewed);
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.id.clone()
+    }
+
+    fn record(&self, _before: &State) -> Record {
+        Record::default().with("expires_us", &self.expires_us)
+    }
+}
+
+/// Revoke a person's tokens, sessions and invitations, pause their schedules and remove their notification channels.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RevokeAccess {
+    /// User name.
+    pub user: UserName,
+    /// The user's tenant.
+    pub tenant: TenantName,
+}
+
+impl RevokeAccess {
+    /// Whether this user is the person. The name of an SSO account means one person in every tenant.
+    pub fn concerns(&self, state: &State, user: &UserName, tenant: &TenantName) -> bool {
+        *user == self.user && (*tenant == self.tenant || state.account(user).is_ok())
+    }
+
+    /// Ids of the tokens and invitations to revoke.
+    pub fn tokens(&self, state: &State, now_us: u64) -> Vec<String> {
+        state.tokens_ending_with(&self.user, now_us, &|token| {
+            let is_own =
+                token.role.is_a_users() && self.concerns(state, &token.user, &token.tenant);
+            is_own
+                || token
+                    .granted_by()
+                    .is_some_and(|one| self.concerns(state, &one.user, &one.tenant))
+        })
+    }
+
+    /// The schedules to pause.
+    pub fn schedules(&self, state: &State) -> Vec<ScheduleKey> {
+        let all = state.schedules();
+        let owned = all.filter(|(_, one)| self.concerns(state, &one.owner, &one.owners_tenant));
+        owned.map(|(key, _)| key).collect()
+    }
+}
+
+impl Applied for RevokeAccess {
+    fn feature_level(&self) -> u32 {
+        INTEGRITY_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let tokens = self.tokens(state, state.time_us);
+        state.revoke_tokens(&tokens);
+        if state.account(&self.user).is_ok() {
+            state.end_access(&self.user, None)?;
+        }
+        for key in self.schedules(state) {
+            let schedule = state.schedule_mut(&key)?;
+            schedule.drop_due("its owner was removed");
+            // A pause by the leader raises an alert, which asks the tenant to take the schedule over.
+            schedule.paused.get_or_insert_with(|| SchedulePause {
+                by: LEADER.to_owned(),
+                reason: Some(format!("its owner {} was removed", self.user)),
+            });
+        }
+        let owner = ChannelOwner::User(self.user.clone(), self.tenant.clone());
+        state
+            .notifications
+            .channels
+            .retain(|channel| channel.key.owner != owner);
+        Ok(vec![Event::SettingsChanged, Event::ScheduleChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("{}@{}", self.user, self.tenant)
+    }
+
+    fn record(&self, before: &State) -> Record {
+        let schedules: Vec<String> = self
+            .schedules(before)
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        Record::default()
+            .with("schedules", &schedules)
+            .with_list("tokens", self.tokens(before, before.time_us))
+    }
+}
+
+/// Add a token.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CreateToken {
+    /// BLAKE3 of the secret, hex.
+    pub hash: String,
+    /// What it is for.
+    pub token: Token,
+}
+
+impl Applied for CreateToken {
+    fn feature_level(&self) -> u32 {
+        let is_newer = self.token.role == Role::Gateway || self.token.created_by.is_some();
+        match self.token.role {
+            _ if self.token.grantor.is_some() => INTEGRITY_LEVEL,
+            Role::Invitation => INVITATIONS_LEVEL,
+            _ if is_newer => DEPLOYMENTS_LEVEL,
+            _ => 1,
+        }
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.create_token(&self.hash, &self.token)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.token.id.clone()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("user", &self.token.user)
+            .with("tenant", &self.token.tenant)
+            .with("role", self.token.role.as_str())
+            .with("expires_us", &self.token.expires_us)
+    }
+}
+
+/// Revoke a token.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RevokeToken {
+    /// Its id.
+    pub id: String,
+}
+
+impl Applied for RevokeToken {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.revoke_token(&self.id)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.id.clone()
+    }
+}
+
+/// A newcomer takes a token of their own.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AcceptInvitation {
+    /// Id of the invitation's token.
+    pub invitation: String,
+    /// BLAKE3 of the new secret, hex.
+    pub hash: String,
+    /// The new token. Its tenant and role are those that the invitation offers.
+    pub token: Token,
+}
+
+impl Applied for AcceptInvitation {
+    fn feature_level(&self) -> u32 {
+        INVITATIONS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.accept_invitation(&self.invitation, &self.hash, &self.token)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.token.id.clone()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("invitation", &self.invitation)
+            .with("user", &self.token.user)
+            .with("expires_us", &self.token.expires_us)
+    }
+}
+
+/// Somebody has logged in on a machine. It changes nothing: the audit keeps when people came.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteLogin {
+    /// Who.
+    pub user: UserName,
+}
+
+impl Applied for NoteLogin {
+    fn feature_level(&self) -> u32 {
+        INVITATIONS_LEVEL
+    }
+
+    fn apply(&self, _state: &mut State, _actor: &str) -> Outcome {
+        Ok(vec![Event::LoggedIn])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.user.to_string()
+    }
+}
+
+/// Store when tokens were last used. It changes nobody's rights, so it has no audit entry.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteTokenUses {
+    /// Time of the last use, by id of the token.
+    pub used_us: BTreeMap<String, u64>,
+}
+
+impl Applied for NoteTokenUses {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        for token in state.tokens.values() {
+            if let Some(used_us) = self.used_us.get(&token.id) {
+                let stored_us = state.token_uses.entry(token.id.clone()).or_default();
+                *stored_us = (*stored_us).max(*used_us);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        String::new()
+    }
+}

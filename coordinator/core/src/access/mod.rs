@@ -1,0 +1,8 @@
+//! API tokens and invitations.
+
+pub(crate) mod commands;
+mod delegation;
+mod rules;
+mod types;
+
+pub use types::*;

@@ -1,0 +1,76 @@
+//! Creates and revokes tokens, and accepts invitations.
+
+use super::types::Token;
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::policy::Role;
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::INTEGRITY_LEVEL;
+
+impl State {
+    pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> Outcome {
+        self.surroundings(&token.tenant)?;
+        self.check_token_of_account(token)?;
+        self.check_delegation(token)?;
+        if self.tokens.contains_key(hash) || self.tokens.values().any(|known| known.id == token.id)
+        {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("token {} exists already", token.id),
+            ));
+        }
+        let token = Token {
+            created_us: self.time_us,
+            ..token.clone()
+        };
+        self.tokens.insert(hash.to_owned(), token);
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    /// The newcomer chooses the name, which must be new: nobody takes over what another user has.
+    pub(super) fn accept_invitation(
+        &mut self,
+        invitation: &str,
+        hash: &str,
+        token: &Token,
+    ) -> Outcome {
+        let mut known = self.tokens.values();
+        let invitation = known.find(|known| {
+            known.id == invitation && known.role == Role::Invitation && known.holds(self.time_us)
+        });
+        let invitation = invitation
+            .filter(|one| self.rules() < INTEGRITY_LEVEL || self.is_valid(one, self.time_us));
+        let Some(invitation) = invitation else {
+            return Err(
+                Refusal::new(RefusalKind::NotFound, "the invitation has ended")
+                    .hint("ask your team for a new one: platform invite"),
+            );
+        };
+        let is_taken =
+            |known: &Token| known.user == token.user && known.tenant == invitation.tenant;
+        if self.directory.has_name(&token.user) {
+            let taken = format!("{} signs on through the provider", token.user);
+            return Err(Refusal::new(RefusalKind::Conflict, taken)
+                .hint("choose another name with --user; if it is you: platform login"));
+        }
+        if self.tokens.values().any(is_taken) {
+            let taken = format!("{} has a user {} already", invitation.tenant, token.user);
+            return Err(Refusal::new(RefusalKind::Conflict, taken).hint(
+                "choose another name with --user; if it is you, ask an administrator for a token",
+            ));
+        }
+        let token = Token {
+            tenant: invitation.tenant.clone(),
+            role: Role::Member,
+            created_by: invitation.created_by.clone(),
+            ..token.clone()
+        };
+        self.create_token(hash, &token)
+    }
+
+    pub(super) fn revoke_token(&mut self, id: &str) -> Outcome {
+        let user = self.token(id)?.user.clone();
+        self.revoke_tokens(&[id.to_owned()]);
+        self.revoke_orphans(&user);
+        Ok(vec![Event::SettingsChanged])
+    }
+}

@@ -1,0 +1,82 @@
+//! What is asked of arrays of runs.
+
+use crate::audit::{Record, of_spec};
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::policy::Role;
+use coordinator_admission::workload::{ArrayRequest, WorkloadSpec};
+use platform_spec::{ArrayId, TenantName, UserName};
+use serde::{Deserialize, Serialize};
+
+/// Queue an array of runs.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SubmitArray {
+    /// What every element is, as submitted; resolved in `apply`.
+    pub spec: Box<WorkloadSpec>,
+    /// Which elements.
+    pub request: Box<ArrayRequest>,
+    /// Tenant of the submitter.
+    pub tenant: TenantName,
+    /// Submitter.
+    pub user: UserName,
+    /// Role of the submitter's token; absent in entries written before priorities had classes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<Role>,
+}
+
+impl Applied for SubmitArray {
+    fn feature_level(&self) -> u32 {
+        self.spec.feature_level()
+    }
+
+    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+        state.submit_array(
+            &self.spec,
+            &self.request,
+            &self.tenant,
+            &self.user,
+            self.role,
+            actor,
+        )
+    }
+
+    fn subject(&self, events: &[Event]) -> String {
+        events
+            .iter()
+            .find_map(|event| match event {
+                Event::ArraySubmitted { array, .. } => Some(array.to_string()),
+                _ => None,
+            })
+            .unwrap_or_default()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        let indexes = self.request.indexes.iter().map(ToString::to_string);
+        of_spec(&self.spec, &self.tenant, &self.user, self.role)
+            .with("indexes", &indexes.collect::<Vec<_>>().join(","))
+            .with("most_alive", &self.request.most_alive)
+            .with("parameters", &self.request.parameters.len())
+    }
+}
+
+/// Stop every run of an array that has not ended.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CancelArray {
+    /// Array.
+    pub array: ArrayId,
+    /// Why.
+    pub reason: Option<String>,
+}
+
+impl Applied for CancelArray {
+    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+        state.cancel_array(self.array, actor, self.reason.as_ref())
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.array.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("reason", &self.reason)
+    }
+}

@@ -1,0 +1,38 @@
+//! Audit entries for changes to the tracking database, whose content is not part of the replicated state.
+
+use super::record::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use platform_spec::INTEGRITY_LEVEL;
+use serde::{Deserialize, Serialize};
+
+/// Adds an entry to the audit log, and changes nothing else.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AuditChange {
+    /// For example `model.delete`.
+    pub action: String,
+    /// What is changed.
+    pub subject: String,
+    /// Names and values for the entry.
+    pub details: Vec<(String, String)>,
+}
+
+impl Applied for AuditChange {
+    fn feature_level(&self) -> u32 {
+        INTEGRITY_LEVEL
+    }
+
+    fn apply(&self, _state: &mut State, _actor: &str) -> Outcome {
+        Ok(vec![Event::ChangeAudited])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.subject.clone()
+    }
+
+    fn record(&self, _before: &State) -> Record {
+        let details = self.details.iter();
+        details.fold(Record::default(), |record, (name, value)| {
+            record.with(name, value)
+        })
+    }
+}

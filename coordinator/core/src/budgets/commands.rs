@@ -1,0 +1,49 @@
+//! Commands that set and remove budgets.
+
+use super::types::Budget;
+use crate::audit::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use serde::{Deserialize, Serialize};
+
+/// Create a budget, or replace the one of its name; the state sets `created_us`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetBudget {
+    /// As it is to be.
+    pub budget: Box<Budget>,
+}
+
+impl Applied for SetBudget {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.set_budget(&self.budget)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.budget.name.clone()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("scope", &self.budget.scope.to_string())
+            .with("amount_micro", &self.budget.amount_micro)
+            .with("period", self.budget.period.as_str())
+            .with("warn_at_percent", &self.budget.warn_at_percent)
+            .with("stop", &self.budget.stop)
+    }
+}
+
+/// Remove a budget.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RemoveBudget {
+    /// Its name.
+    pub name: String,
+}
+
+impl Applied for RemoveBudget {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.remove_budget(&self.name)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.name.clone()
+    }
+}

@@ -1,0 +1,8 @@
+//! Spending limits per calendar period.
+
+pub(crate) mod commands;
+mod rules;
+mod types;
+pub(crate) mod validation;
+
+pub use types::*;

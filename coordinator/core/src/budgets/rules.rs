@@ -1,0 +1,338 @@
+//! Budgets in the replicated state: what each has spent, kept in step with every grant and release.
+//!
+//! Each budget keeps one sum that grows in proportion to time, so that neither admission nor a plan
+//! looks at runs. It is counted anew, over every run that the state knows, only when the budget is
+//! set, a tenant moves or the time zone changes. What happens at a moment (a warning, the amount, the end of a period) is
+//! found by its moment and goes to the audit once.
+
+use super::types::{Budget, BudgetAccount, BudgetMeter, BudgetMoment, BudgetScope, charge_micro};
+use super::validation;
+use crate::audit::Record;
+use crate::runs::{Run, RunPhase};
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::quotas::tenant_and_above;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::{MemberKey, RunId, TenantName};
+
+/// Budgets in all: every team of a large company, for itself and for its projects.
+const MOST_BUDGETS: usize = 1_000;
+/// Who stands in the audit for what happens by itself.
+const ACTOR: &str = "budgets";
+
+impl State {
+    /// Every budget, by name.
+    pub fn budgets(&self) -> impl Iterator<Item = &BudgetAccount> {
+        self.budgets.accounts.values()
+    }
+
+    /// The budget of this name.
+    pub fn budget(&self, name: &str) -> Result<&BudgetAccount, Refusal> {
+        self.budgets
+            .accounts
+            .get(name)
+            .ok_or_else(|| self.unknown_budget(name))
+    }
+
+    /// The budgets that a run of this tenant draws on: its tenant's and those above it, and those of
+    /// its cost tags. A run without devices costs nothing and draws on none.
+    pub fn budgets_of<'a>(
+        &'a self,
+        tenant: &'a TenantName,
+        spec: &'a WorkloadSpec,
+    ) -> impl Iterator<Item = &'a BudgetAccount> {
+        let draws = !self.budgets.accounts.is_empty() && spec.gpu_milli() > 0;
+        let above = draws.then(|| tenant_and_above(&self.tenants, tenant));
+        let of_tenants = above
+            .into_iter()
+            .flatten()
+            .filter_map(|tenant| self.budgets.of_tenants.get(&tenant.name));
+        let tags = draws.then_some(&spec.tags);
+        let of_tags = tags
+            .into_iter()
+            .flatten()
+            .filter_map(|(key, value)| self.budgets.of_tags.get(key)?.get(value));
+        of_tenants
+            .chain(of_tags)
+            .flatten()
+            .filter_map(|name| self.budgets.accounts.get(name))
+    }
+
+    /// Whether a spent budget keeps every run with devices of this tenant from starting.
+    pub fn is_tenant_stopped(&self, tenant: &TenantName) -> bool {
+        !self.budgets.accounts.is_empty()
+            && tenant_and_above(&self.tenants, tenant)
+                .filter_map(|tenant| self.budgets.of_tenants.get(&tenant.name))
+                .flatten()
+                .filter_map(|name| self.budgets.accounts.get(name))
+                .any(BudgetAccount::stops)
+    }
+
+    /// Whether a spent budget keeps a run from starting (I13).
+    pub fn is_stopped(&self, tenant: &TenantName, spec: &WorkloadSpec) -> bool {
+        self.budgets_of(tenant, spec).any(BudgetAccount::stops)
+    }
+
+    /// What a spent budget answers a run that it keeps from starting.
+    pub fn stopped_by(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Option<Refusal> {
+        let account = self
+            .budgets_of(tenant, spec)
+            .find(|account| account.stops())?;
+        Some(validation::refusal(
+            &account.budget,
+            &account.meter,
+            self.time_us,
+            &self.policy,
+        ))
+    }
+
+    /// What the budgets that a run draws on warn of when it is submitted.
+    pub fn budget_warnings(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Vec<String> {
+        self.budgets_of(tenant, spec)
+            .filter(|account| account.meter.warned)
+            .map(|account| {
+                validation::warning(&account.budget, &account.meter, self.time_us, &self.policy)
+            })
+            .collect()
+    }
+
+    /// From now on that much less, and more, is charged each microsecond for a run.
+    pub(crate) fn count_charge(
+        &mut self,
+        tenant: &TenantName,
+        spec: &WorkloadSpec,
+        at_us: u64,
+        less: u128,
+        more: u128,
+    ) {
+        if less == more {
+            return;
+        }
+        let names: Vec<String> = self
+            .budgets_of(tenant, spec)
+            .map(|account| account.budget.name.clone())
+            .collect();
+        for name in names {
+            if let Some(account) = self.budgets.accounts.get_mut(&name) {
+                account.meter.change_rate(at_us, less, more);
+            }
+            self.budgets.reschedule(&name);
+        }
+    }
+
+    /// Takes back what budgets have counted for a member of a last attempt between two moments, in which it held nothing:
+    /// that became known only now.
+    pub(crate) fn take_back(&mut self, key: MemberKey, from_us: u64, until_us: u64) {
+        let Some(run) = self.runs.get(&key.run) else {
+            return;
+        };
+        let names: Vec<String> = self
+            .budgets_of(&run.tenant, &run.spec)
+            .map(|account| account.budget.name.clone())
+            .collect();
+        let attempt = run.last_attempt();
+        let member = attempt.and_then(|one| Some((one, one.members.get(key.member as usize)?)));
+        let Some((attempt, member)) = member else {
+            return;
+        };
+        for name in names {
+            if let Some(BudgetAccount { budget, meter, .. }) = self.budgets.accounts.get_mut(&name)
+            {
+                let since_us = from_us.max(meter.period_start_us);
+                let devices = member.devices.iter();
+                let charge = devices
+                    .map(|grant| grant.charged(attempt.placed_us, since_us, until_us))
+                    .sum();
+                meter.take_back(budget, self.time_us, charge);
+            }
+            self.budgets.reschedule(&name);
+        }
+    }
+
+    /// Lets happen what was due by a moment, each in its own order, and tells the audit.
+    pub(crate) fn settle_budgets(&mut self, until_us: u64) {
+        let audits_records = self.audits_records();
+        while let Some((due_us, name)) = self.budgets.due.first().cloned()
+            && due_us <= until_us
+        {
+            let Some(account) = self.budgets.accounts.get_mut(&name) else {
+                return;
+            };
+            let (budget, meter) = (&account.budget, &mut account.meter);
+            let action = match meter.next(budget) {
+                Some((_, BudgetMoment::Warns)) => {
+                    meter.warned = true;
+                    Some("budget.warn")
+                }
+                Some((_, BudgetMoment::Reached)) => {
+                    meter.reached = true;
+                    Some("budget.reached")
+                }
+                Some((_, BudgetMoment::PeriodEnds)) => {
+                    meter.begin_period(budget, &self.policy.time_zone, until_us);
+                    None
+                }
+                None => None,
+            };
+            let scope = budget.scope.to_string();
+            let spent_micro = charge_micro(meter.spent(due_us));
+            let (amount_micro, period) = (budget.amount_micro, budget.period.as_str());
+            let period_start_us = meter.period_start_us;
+            let detail = if audits_records {
+                Record::default()
+                    .with("scope", &scope)
+                    .with("at_us", &due_us)
+                    .with("spent_micro", &spent_micro)
+                    .with("amount_micro", &amount_micro)
+                    .with("period", period)
+                    .with("period_start_us", &period_start_us)
+                    .into_text()
+            } else {
+                format!(
+                    "scope={scope} at_us={due_us} spent_micro={spent_micro} amount_micro={amount_micro} \
+                     period={period} period_start_us={period_start_us}"
+                )
+            };
+            self.budgets.reschedule(&name);
+            if let Some(action) = action {
+                self.notify_of_budget(&name, due_us);
+                self.push_audit(ACTOR, action, name, detail);
+            }
+        }
+    }
+
+    pub(super) fn set_budget(&mut self, wanted: &Budget) -> Outcome {
+        let account = self.budget_to_be(wanted)?;
+        self.budgets.insert(account);
+        self.settle_budgets(self.time_us);
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    pub(super) fn remove_budget(&mut self, name: &str) -> Outcome {
+        if self.budgets.remove(name).is_none() {
+            return Err(self.unknown_budget(name));
+        }
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    /// A tenant has moved: what it has spent counts where it is now.
+    pub(crate) fn recount_tenants_budgets(&mut self) {
+        self.recount_budgets(|budget| matches!(budget.scope, BudgetScope::Tenant(_)));
+    }
+
+    /// Counts some budgets again, each in the period that the calendar gives it now.
+    pub(crate) fn recount_budgets(&mut self, is_affected: fn(&Budget) -> bool) {
+        let affected: Vec<Budget> = self
+            .budgets()
+            .map(|account| account.budget.clone())
+            .filter(is_affected)
+            .collect();
+        for budget in affected {
+            let account = self.counted(budget);
+            self.budgets.insert(account);
+        }
+        self.settle_budgets(self.time_us);
+    }
+
+    /// The account that a budget would have if it were set now, with what was spent in its period
+    /// already; the same check answers a dry run.
+    pub fn budget_to_be(&self, wanted: &Budget) -> Result<BudgetAccount, Refusal> {
+        validation::check(wanted, &self.tenants)?;
+        let known = self.budgets.accounts.get(&wanted.name);
+        if known.is_none() && self.budgets.accounts.len() >= MOST_BUDGETS {
+            return Err(
+                Refusal::refused(format!("there are {MOST_BUDGETS} budgets already"))
+                    .allowed(format!("up to {MOST_BUDGETS}"))
+                    .hint("remove one with: platform budgets remove NAME"),
+            );
+        }
+        // What is counted once goes on counting from its first day when only the amount changes.
+        let created_us = known
+            .map(|account| &account.budget)
+            .filter(|known| (&known.scope, known.period) == (&wanted.scope, wanted.period))
+            .map_or(self.time_us, |known| known.created_us);
+        Ok(self.counted(Budget {
+            created_us,
+            ..wanted.clone()
+        }))
+    }
+
+    /// The runs that wait and that an account would keep waiting, first submitted first.
+    pub fn held_back_by(&self, account: &BudgetAccount) -> Vec<RunId> {
+        if !account.budget.stop
+            || account.meter.spent(self.time_us) < account.budget.amount_charge()
+        {
+            return Vec::new();
+        }
+        self.live
+            .iter()
+            .filter_map(|id| self.runs.get(id))
+            .filter(|run| run.phase == RunPhase::Queued && self.draws(run, &account.budget.scope))
+            .map(|run| run.id)
+            .collect()
+    }
+
+    fn draws(&self, run: &Run, scope: &BudgetScope) -> bool {
+        run.spec.gpu_milli() > 0
+            && match scope {
+                BudgetScope::Tenant(tenant) => {
+                    tenant_and_above(&self.tenants, &run.tenant).any(|above| above.name == *tenant)
+                }
+                BudgetScope::Tag { key, value } => run.spec.tags.get(key) == Some(value),
+            }
+    }
+
+    /// Counts a budget over every run that the state knows.
+    fn counted(&self, budget: Budget) -> BudgetAccount {
+        let zone = &self.policy.time_zone;
+        let mut meter = BudgetMeter::new(&budget, zone, self.time_us, 0, 0);
+        let (spent, rate) = self.charged_to(&budget.scope, meter.period_start_us);
+        meter = BudgetMeter::new(&budget, zone, self.time_us, spent, rate);
+        if let Some(known) = self.budgets.accounts.get(&budget.name)
+            && known.meter.period_start_us == meter.period_start_us
+        {
+            // What was told is not told again, unless it was no longer so in between.
+            meter.warned = known.meter.warned && spent >= budget.warning_charge();
+            meter.reached = known.meter.reached && spent >= budget.amount_charge();
+        }
+        BudgetAccount {
+            budget,
+            meter,
+            due_us: None,
+        }
+    }
+
+    /// What was charged to a scope since a moment, and what is charged for each microsecond now, by
+    /// the runs themselves, in charge units.
+    pub(crate) fn charged_to(&self, scope: &BudgetScope, since_us: u64) -> (u128, u128) {
+        let (mut spent, mut rate) = (0_u128, 0_u128);
+        for run in self.runs.values().filter(|run| self.draws(run, scope)) {
+            for attempt in &run.attempts {
+                for member in &attempt.members {
+                    let end_us = member.released_us.unwrap_or(self.time_us);
+                    for grant in &member.devices {
+                        spent += grant.charged(attempt.placed_us, since_us, end_us);
+                        if member.released_us.is_none() {
+                            rate += grant.charge_rate();
+                        }
+                    }
+                }
+            }
+        }
+        (spent, rate)
+    }
+
+    fn unknown_budget(&self, name: &str) -> Refusal {
+        let known: Vec<&str> = self.budgets.accounts.keys().map(String::as_str).collect();
+        Refusal::new(
+            RefusalKind::NotFound,
+            format!("budget {name:?} does not exist"),
+        )
+        .allowed(if known.is_empty() {
+            "no budget is set".to_owned()
+        } else {
+            known.join(", ")
+        })
+        .hint("see the budgets with: platform budgets list")
+    }
+}

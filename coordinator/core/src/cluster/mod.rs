@@ -1,0 +1,7 @@
+//! Cluster membership, join tokens and the feature level.
+
+pub(crate) mod commands;
+mod rules;
+mod types;
+
+pub use types::*;

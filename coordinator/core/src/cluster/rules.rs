@@ -1,0 +1,281 @@
+//! Who joins and leaves the cluster. Which coordinators vote is raft's to say; here stands where they
+//! are reached, what they support and by which credential they are known.
+
+use super::types::{Cluster, Coordinator, Holder, JoinToken, Joiner, LONGEST_JOIN_US};
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::{Epoch, NodeName};
+
+/// A host name of 253 characters and a port.
+const LONGEST_ADDRESS: usize = 260;
+
+impl State {
+    /// Who belongs to the cluster.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// Forgets everybody who belongs to the cluster: the state becomes the beginning of another.
+    pub fn leave_cluster(&mut self) {
+        self.cluster = Cluster::default();
+    }
+
+    /// Makes a state that was read from a backup, or from a log that lost its end, the beginning of another history.
+    ///
+    /// What came after it has happened all the same: nodes hold runs of it, agents have met its epochs, and the books name
+    /// both. So neither is given again, and no node has work before its agent is heard.
+    pub fn begin_anew(&mut self, now_us: u64) {
+        // Epochs are counted from 1, or from such a moment, and no cluster grants a million of them each second.
+        self.next_epoch = self.next_epoch.max(now_us);
+        self.next_run = next_run_after_a_loss(self.next_run);
+        for node in self.nodes.values_mut() {
+            node.is_unheard = !node.is_lost();
+        }
+        self.reindex();
+    }
+
+    /// Counts on behind an epoch that an agent has met.
+    pub(crate) fn pass_epoch(&mut self, epoch: Epoch) -> Outcome {
+        // As `begin_anew` counts them, with an hour for clocks that differ. A wrong one would use all of them up.
+        let latest = self.time_us.saturating_add(3_600 * 1_000_000);
+        if epoch.0 > latest {
+            return Err(
+                Refusal::invalid(format!("epoch {} was never granted", epoch.0))
+                    .allowed(format!("up to {latest}")),
+            );
+        }
+        self.next_epoch = self.next_epoch.max(epoch.0 + 1);
+        Ok(vec![Event::ClusterChanged])
+    }
+
+    /// The first coordinator describes itself.
+    pub(super) fn found_cluster(
+        &mut self,
+        address: &str,
+        feature_level: u32,
+        credential: &str,
+    ) -> Outcome {
+        if !self.cluster.coordinators.is_empty() {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                "the cluster has coordinators already",
+            )
+            .hint("another joins with: platform coordinator join ADDRESS --token TOKEN"));
+        }
+        check_address(address)?;
+        self.admit_coordinator(1, address, feature_level, credential);
+        Ok(vec![Event::Joined {
+            credential: credential.to_owned(),
+            coordinator: Some(1),
+        }])
+    }
+
+    pub(super) fn create_join_token(&mut self, hash: &str, token: &JoinToken) -> Outcome {
+        if token.expires_us <= self.time_us || token.expires_us > self.time_us + LONGEST_JOIN_US {
+            return Err(Refusal::invalid("the join token's time is out of range")
+                .allowed("1 s to 1 h from now"));
+        }
+        let now_us = self.time_us;
+        let tokens = &mut self.cluster.join_tokens;
+        tokens.retain(|_, token| token.expires_us > now_us);
+        tokens.insert(hash.to_owned(), token.clone());
+        Ok(vec![Event::ClusterChanged])
+    }
+
+    /// Uses up a join token.
+    pub(crate) fn join(
+        &mut self,
+        hash: &str,
+        credential: &str,
+        address: Option<&str>,
+        feature_level: u32,
+    ) -> Outcome {
+        let unknown = || {
+            Refusal::refused("the join token is unknown, used or expired").hint(
+                "a platform engineer makes another with: platform cluster token --role coordinator|agent",
+            )
+        };
+        let token = self.cluster.join_tokens.get(hash).ok_or_else(unknown)?;
+        if token.expires_us <= self.time_us {
+            return Err(unknown());
+        }
+        let joined = match (&token.joiner, address) {
+            (Joiner::Agent { node }, None) => {
+                let holder = Holder::Agent { node: node.clone() };
+                // Whoever was this node's agent before is not any more.
+                self.cluster.credentials.retain(|_, other| *other != holder);
+                let credentials = &mut self.cluster.credentials;
+                credentials.insert(credential.to_owned(), holder);
+                let node = node.clone();
+                self.replace_agent(&node);
+                None
+            }
+            (Joiner::Coordinator, Some(address)) => {
+                check_address(address)?;
+                let coordinators = &self.cluster.coordinators;
+                if let Some((id, _)) = coordinators
+                    .iter()
+                    .find(|(_, other)| other.address == address)
+                {
+                    return Err(Refusal::new(
+                        RefusalKind::Conflict,
+                        format!("coordinator {id} has the address {address}"),
+                    )
+                    .hint(format!(
+                        "if it is gone for good: platform cluster remove {id}"
+                    )));
+                }
+                if feature_level < self.cluster.feature_level {
+                    return Err(Refusal::refused(format!(
+                        "this program supports feature level {feature_level}, and the cluster is at {}",
+                        self.cluster.feature_level
+                    ))
+                    .hint("install the version that the other coordinators run"));
+                }
+                let id = self.cluster.last_coordinator + 1;
+                self.admit_coordinator(id, address, feature_level, credential);
+                Some(id)
+            }
+            (Joiner::Agent { .. }, Some(_)) => {
+                return Err(Refusal::refused("this join token is for an agent")
+                    .hint("platform cluster token --role coordinator"));
+            }
+            (Joiner::Coordinator, None) => {
+                return Err(Refusal::refused("this join token is for a coordinator")
+                    .hint("platform cluster token --role agent --node NAME"));
+            }
+        };
+        self.cluster.join_tokens.remove(hash);
+        Ok(vec![Event::Joined {
+            credential: credential.to_owned(),
+            coordinator: joined,
+        }])
+    }
+
+    fn admit_coordinator(&mut self, id: u64, address: &str, feature_level: u32, credential: &str) {
+        let coordinator = Coordinator {
+            address: address.to_owned(),
+            feature_level,
+            joined_us: self.time_us,
+        };
+        self.cluster.last_coordinator = id;
+        self.cluster.coordinators.insert(id, coordinator);
+        let credentials = &mut self.cluster.credentials;
+        credentials.insert(credential.to_owned(), Holder::Coordinator { id });
+        self.raise_feature_level();
+    }
+
+    /// A coordinator has started, perhaps with another program or at another address.
+    pub(super) fn set_coordinator(
+        &mut self,
+        id: u64,
+        address: &str,
+        feature_level: u32,
+    ) -> Outcome {
+        check_address(address)?;
+        let coordinator = self
+            .cluster
+            .coordinators
+            .get_mut(&id)
+            .ok_or_else(|| unknown_coordinator(id))?;
+        coordinator.address = address.to_owned();
+        coordinator.feature_level = feature_level;
+        self.raise_feature_level();
+        Ok(vec![Event::ClusterChanged])
+    }
+
+    /// Entries from the next one on follow the rules of this level.
+    pub(super) fn adopt_rules(&mut self, level: u32) -> Vec<Event> {
+        if level <= self.rules {
+            return Vec::new();
+        }
+        self.rules = level;
+        // When a run is overdue depends on the rules.
+        for pool in self.pools.keys().cloned().collect::<Vec<_>>() {
+            self.order_anew(&pool);
+        }
+        vec![Event::ClusterChanged]
+    }
+
+    /// The feature level by whose rules entries are applied.
+    pub fn rules(&self) -> u32 {
+        self.rules
+    }
+
+    /// The level is that of the oldest program, and never falls: what it allowed is in the log.
+    fn raise_feature_level(&mut self) {
+        let coordinators = self.cluster.coordinators.values();
+        let supported = coordinators.map(|one| one.feature_level).min().unwrap_or(0);
+        self.cluster.feature_level = self.cluster.feature_level.max(supported);
+    }
+
+    pub(super) fn remove_coordinator(&mut self, id: u64) -> Outcome {
+        if self.cluster.coordinators.remove(&id).is_none() {
+            return Err(unknown_coordinator(id));
+        }
+        let holder = Holder::Coordinator { id };
+        self.cluster.credentials.retain(|_, other| *other != holder);
+        self.raise_feature_level();
+        Ok(vec![Event::ClusterChanged])
+    }
+
+    /// All coordinators but one are given up.
+    pub(super) fn recover_cluster(&mut self, survivor: u64) -> Outcome {
+        if !self.cluster.coordinators.contains_key(&survivor) {
+            return Err(unknown_coordinator(survivor));
+        }
+        let cluster = &mut self.cluster;
+        cluster.coordinators.retain(|id, _| *id == survivor);
+        cluster.credentials.retain(|_, holder| match holder {
+            Holder::Coordinator { id } => *id == survivor,
+            Holder::Agent { .. } => true,
+        });
+        self.raise_feature_level();
+        Ok(vec![Event::ClusterChanged])
+    }
+
+    /// The agent of a node is not known any more, whatever certificate it shows.
+    pub(super) fn revoke_agent(&mut self, node: &NodeName) -> Outcome {
+        let holder = Holder::Agent { node: node.clone() };
+        let credentials = &mut self.cluster.credentials;
+        let before = credentials.len();
+        credentials.retain(|_, other| *other != holder);
+        if credentials.len() == before {
+            return Err(Refusal::new(
+                RefusalKind::NotFound,
+                format!("no agent has joined as node {node}"),
+            )
+            .hint("see the nodes with: platform nodes list"));
+        }
+        Ok(vec![Event::ClusterChanged])
+    }
+}
+
+/// Where the numbers of runs go on, so that none is given twice even if ten times as many were given since as before.
+fn next_run_after_a_loss(next_run: u64) -> u64 {
+    const FEWEST: u64 = 10_000;
+    let power = next_run.checked_ilog10().unwrap_or(0) + 2;
+    10_u64.saturating_pow(power).max(FEWEST)
+}
+
+fn unknown_coordinator(id: u64) -> Refusal {
+    Refusal::new(
+        RefusalKind::NotFound,
+        format!("coordinator {id} does not exist"),
+    )
+    .hint("see the coordinators with: platform cluster status")
+}
+
+fn check_address(address: &str) -> Result<(), Refusal> {
+    let is_valid = address.len() <= LONGEST_ADDRESS
+        && address.rsplit_once(':').is_some_and(|(host, port)| {
+            let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
+            !host.is_empty()
+                && host.bytes().all(is_host)
+                && port.parse::<u16>().is_ok_and(|port| port > 0)
+        });
+    if is_valid {
+        return Ok(());
+    }
+    Err(Refusal::invalid(format!("{address:?} is not an address")).allowed("HOST:PORT"))
+}

@@ -1,0 +1,93 @@
+//! Prices in effect from a moment: what is to come in the policy, and what a grant was charged when.
+//!
+//! A run is charged at each moment what the policy says at that moment, so a grant remembers every
+//! change it has lived through and its ledger rows are cut there. Nothing of the past can be changed:
+//! a price begins now or later.
+
+use crate::runs::{DeviceGrant, PriceFrom};
+use platform_spec::gpu_milli_us;
+
+/// A stretch of time at one price.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stretch {
+    /// From, in microseconds since 1970.
+    pub start_us: u64,
+    /// Until.
+    pub end_us: u64,
+    /// For each GPU-hour, in millionths of the currency.
+    pub price_per_gpu_hour_micro: u64,
+}
+
+impl DeviceGrant {
+    /// What it is charged for each GPU-hour now, in millionths of the currency.
+    pub fn price_now_micro(&self) -> u64 {
+        self.later_prices
+            .last()
+            .map_or(self.price_per_gpu_hour_micro, |later| {
+                later.price_per_gpu_hour_micro
+            })
+    }
+
+    /// What it is charged for each microsecond now, in the units of [`super::CHARGE_PER_MICRO`].
+    pub fn charge_rate(&self) -> u128 {
+        u128::from(self.share_milli) * u128::from(self.price_now_micro())
+    }
+
+    /// Charges another price from a moment on, which is not before any change so far. `granted_us` is
+    /// when it was granted.
+    pub fn charge_from(&mut self, granted_us: u64, from_us: u64, price_per_gpu_hour_micro: u64) {
+        match self.later_prices.last_mut() {
+            Some(last) if from_us <= last.from_us => {
+                last.price_per_gpu_hour_micro = price_per_gpu_hour_micro;
+            }
+            None if from_us <= granted_us => {
+                self.price_per_gpu_hour_micro = price_per_gpu_hour_micro;
+            }
+            _ => self.later_prices.push(PriceFrom {
+                from_us,
+                price_per_gpu_hour_micro,
+            }),
+        }
+    }
+
+    /// It was granted later than thought.
+    pub fn begin_at(&mut self, granted_us: u64) {
+        let prices = &mut self.later_prices;
+        let before = prices.partition_point(|later| later.from_us <= granted_us);
+        if let Some(price) = prices.drain(..before).next_back() {
+            self.price_per_gpu_hour_micro = price.price_per_gpu_hour_micro;
+        }
+    }
+
+    /// What it was charged between two moments, in the units of [`super::CHARGE_PER_MICRO`].
+    pub fn charged(&self, granted_us: u64, since_us: u64, until_us: u64) -> u128 {
+        self.stretches(granted_us, until_us)
+            .map(|stretch| {
+                let start_us = stretch.start_us.max(since_us);
+                gpu_milli_us(self.share_milli, start_us, stretch.end_us)
+                    * u128::from(stretch.price_per_gpu_hour_micro)
+            })
+            .sum()
+    }
+
+    /// The stretches at one price of a grant held from `start_us` until `end_us`: at least one, without
+    /// a gap. Prices of after its end count for nothing: it may have ended before that was known.
+    pub fn stretches(&self, start_us: u64, end_us: u64) -> impl Iterator<Item = Stretch> {
+        let later = || {
+            let prices = self.later_prices.iter();
+            prices.take_while(move |later| later.from_us <= end_us)
+        };
+        let begins = std::iter::once((start_us, self.price_per_gpu_hour_micro))
+            .chain(later().map(|later| (later.from_us, later.price_per_gpu_hour_micro)));
+        let ends = later()
+            .map(|later| later.from_us)
+            .chain(std::iter::once(end_us));
+        begins
+            .zip(ends)
+            .map(|((start_us, price_per_gpu_hour_micro), end_us)| Stretch {
+                start_us,
+                end_us,
+                price_per_gpu_hour_micro,
+            })
+    }
+}

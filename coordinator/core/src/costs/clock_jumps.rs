@@ -1,0 +1,49 @@
+//! Live runs while the clock that stamps the log is set forward.
+//!
+//! By the log they then hold their devices for as long as it was set by, and would be charged for it until they end. Their
+//! nodes know better: they measure by a clock that nobody sets.
+
+use crate::state::State;
+use platform_spec::{MemberKey, NodeName};
+
+/// Less may be a report that was long under way, and costs little.
+const LEAST_JUMP_US: u64 = 600 * 1_000_000;
+
+impl State {
+    /// A node has held a live member for so long. Where the log says much more, the attempt began so much later by the
+    /// clock as it is now. Answers whether it did.
+    pub(crate) fn pass_over_jump(&mut self, key: MemberKey, node: &NodeName, held_us: u64) -> bool {
+        let began_us = self.time_us.saturating_sub(held_us);
+        let attempt = self.runs.get(&key.run).and_then(|run| run.last_attempt());
+        let Some(attempt) = attempt else {
+            return false;
+        };
+        // Members of a gang hear of it at different times, and each measures its own alone.
+        let [member] = attempt.members.as_slice() else {
+            return false;
+        };
+        let placed_us = attempt.placed_us;
+        if member.node != *node
+            || member.released_us.is_some()
+            || began_us < placed_us.saturating_add(LEAST_JUMP_US)
+        {
+            return false;
+        }
+        self.take_back(key, placed_us, began_us);
+        let run = self.runs.get_mut(&key.run);
+        if let Some(attempt) = run.and_then(|run| run.attempts.last_mut()) {
+            attempt.placed_us = began_us;
+            attempt.started_us = attempt.started_us.map(|at_us| {
+                let started_after_us = at_us.saturating_sub(placed_us);
+                began_us.saturating_add(started_after_us).min(self.time_us)
+            });
+            let members = attempt.members.iter_mut();
+            for grant in members.flat_map(|member| &mut member.devices) {
+                grant.begin_at(began_us);
+            }
+        }
+        self.note_placed(key.run);
+        self.note_end(key.run);
+        true
+    }
+}

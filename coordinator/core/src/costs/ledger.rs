@@ -1,0 +1,127 @@
+//! Computes the ledger rows of a run.
+
+use crate::runs::{Attempt, Member, Run};
+use crate::state::State;
+use platform_spec::{LedgerRow, PoolName};
+
+impl State {
+    /// Ledger rows of everything that is held now, as if it were released at `now_us`.
+    pub fn open_ledger_rows(&self, now_us: u64) -> Vec<LedgerRow> {
+        self.live
+            .iter()
+            .filter_map(|id| self.runs.get(id))
+            .flat_map(|run| run_open_rows(run, now_us))
+            .collect()
+    }
+}
+
+/// Ledger rows of what one run holds now, as if it were released at `now_us`.
+fn run_open_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
+    run.last_attempt().map_or_else(Vec::new, |attempt| {
+        rows_where(run, attempt, |member| member.released_us.is_none(), now_us)
+    })
+}
+
+/// What the last attempt of a run was charged between two moments, in millionths of the currency.
+pub(crate) fn last_attempt_cost_micro(run: &Run, since_us: u64, until_us: u64) -> u64 {
+    run.last_attempt()
+        .map_or_else(Vec::new, |attempt| {
+            rows_where(run, attempt, |_| true, until_us)
+        })
+        .iter()
+        .filter_map(|row| row.clipped(since_us, until_us))
+        .map(|row| row.cost_micro())
+        .sum()
+}
+
+/// Every ledger row of one run: of what it held, and of what it holds, as if released at `now_us`.
+pub fn run_ledger_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
+    run.attempts
+        .iter()
+        .flat_map(|attempt| rows_where(run, attempt, |_| true, now_us))
+        .collect()
+}
+
+/// Ledger rows of what one run held and has given back.
+pub(crate) fn closed_ledger_rows(run: &Run) -> Vec<LedgerRow> {
+    run.attempts
+        .iter()
+        .flat_map(|attempt| rows_where(run, attempt, |member| member.released_us.is_some(), 0))
+        .collect()
+}
+
+fn rows_where(
+    run: &Run,
+    attempt: &Attempt,
+    keep: impl Fn(&Member) -> bool,
+    now_us: u64,
+) -> Vec<LedgerRow> {
+    (0_u32..)
+        .zip(&attempt.members)
+        .filter(|(_, member)| keep(member))
+        .flat_map(|(rank, member)| {
+            ledger_rows(
+                run,
+                attempt,
+                rank,
+                member,
+                member.released_us.unwrap_or(now_us),
+            )
+        })
+        .collect()
+}
+
+/// The rows that one member owes when released at `end_us`.
+pub(crate) fn ledger_rows(
+    run: &Run,
+    attempt: &Attempt,
+    rank: u32,
+    member: &Member,
+    end_us: u64,
+) -> Vec<LedgerRow> {
+    let blank = LedgerRow {
+        run: run.id,
+        run_name: run.spec.name.clone(),
+        attempt: attempt.number,
+        member: rank,
+        tenant: run.tenant.clone(),
+        user: run.user.clone(),
+        pool: run
+            .pool_of(attempt)
+            .cloned()
+            .unwrap_or_else(PoolName::default_pool),
+        node: member.node.clone(),
+        device: None,
+        device_model: None,
+        simulated: false,
+        share_milli: 0,
+        memory_mib: 0,
+        tags: run.spec.tags.clone(),
+        model: run.spec.model.clone(),
+        start_us: attempt.placed_us,
+        end_us,
+        price_per_gpu_hour_micro: 0,
+    };
+    if member.devices.is_empty() {
+        return vec![blank];
+    }
+    member
+        .devices
+        .iter()
+        .flat_map(|grant| {
+            grant
+                .stretches(attempt.placed_us, end_us)
+                .map(|stretch| LedgerRow {
+                    device: Some(grant.device.clone()),
+                    device_model: Some(grant.model.clone()),
+                    simulated: grant.simulated,
+                    share_milli: grant.share_milli,
+                    memory_mib: grant.memory_mib,
+                    start_us: stretch.start_us,
+                    end_us: stretch.end_us,
+                    price_per_gpu_hour_micro: stretch.price_per_gpu_hour_micro,
+                    ..blank.clone()
+                })
+        })
+        .collect()
+}

@@ -1,0 +1,15 @@
+//! Prices, ledger rows and wasted GPU time.
+
+mod charges;
+mod clock_jumps;
+mod ledger;
+mod prices;
+mod rules;
+mod types;
+pub(crate) mod validation;
+mod waste;
+
+pub use charges::*;
+pub use ledger::*;
+pub use types::*;
+pub use waste::*;

@@ -1,0 +1,106 @@
+//! Which discounts, cost centres and shared cost a policy may have.
+
+use coordinator_admission::policy::Policy;
+use coordinator_admission::quotas::TenantTree;
+use coordinator_admission::{Refusal, Selector, ensure, list};
+use platform_spec::{SharedCost, TenantName, is_name};
+
+/// Discounts are looked through for each run that starts.
+const MOST_DISCOUNTS: usize = 200;
+const MOST_COST_CENTRE_RULES: usize = 2_000;
+const LONGEST_TEXT: usize = 128;
+/// A thousand million of any currency.
+const MOST_PLATFORM_COST_MICRO: u64 = 1_000_000_000_000_000;
+
+/// Refuses rules that could never match, and values out of range.
+pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
+    let finance = &policy.finance;
+    for (count, most, what) in [
+        (finance.discounts.len(), MOST_DISCOUNTS, "discounts"),
+        (
+            finance.cost_centres.len(),
+            MOST_COST_CENTRE_RULES,
+            "rules for cost centres",
+        ),
+    ] {
+        ensure(count <= most, || {
+            Refusal::invalid(format!("{count} {what} are too many"))
+                .allowed(format!("up to {most}"))
+        })?;
+    }
+    let check_tenant = |name: &str| {
+        ensure(tenants.contains_key(name), || {
+            Refusal::invalid(format!("tenant {name:?} does not exist"))
+                .allowed(list(tenants.keys().map(TenantName::as_str)))
+                .hint("see the tenants with: platform tenants list")
+        })
+    };
+    for (selector, percent) in &finance.discounts {
+        match Selector::parse(selector) {
+            Some(Selector::Tenant(name)) => check_tenant(name)?,
+            Some(Selector::Priority(class)) => {
+                ensure(policy.priority_classes.contains_key(class), || {
+                    Refusal::invalid(format!(
+                        "priority class {class:?} has a discount and does not exist"
+                    ))
+                    .allowed(list(policy.priority_classes.keys().map(String::as_str)))
+                    .hint(
+                        "to remove a class, remove its discount too: --no-discount priority:CLASS",
+                    )
+                })?;
+            }
+            // Users choose their own tags.
+            Some(Selector::Tag(..)) | None => {
+                return Err(
+                    Refusal::invalid(format!("{selector:?} cannot have a discount"))
+                        .allowed("tenant:NAME, priority:CLASS"),
+                );
+            }
+        }
+        ensure((1..=100).contains(percent), || {
+            Refusal::invalid(format!("a discount of {percent} % is out of range"))
+                .allowed("1 to 100")
+        })?;
+    }
+    for (selector, centre) in &finance.cost_centres {
+        match Selector::parse(selector) {
+            Some(Selector::Tenant(name)) => check_tenant(name)?,
+            Some(Selector::Tag(key, value)) if is_name(key) && is_text(value) => {}
+            _ => {
+                return Err(
+                    Refusal::invalid(format!("{selector:?} cannot have a cost centre"))
+                        .allowed("tenant:NAME, tag:KEY=VALUE"),
+                );
+            }
+        }
+        ensure(
+            is_text(centre) && centre.starts_with(char::is_alphanumeric),
+            || {
+                Refusal::invalid(format!("cost centre {centre:?} is not valid")).allowed(format!(
+                    "up to {LONGEST_TEXT} bytes of text that begins with a letter or digit"
+                ))
+            },
+        )?;
+    }
+    ensure(
+        finance.shared_cost != SharedCost::Even || !finance.cost_centres.is_empty(),
+        || {
+            Refusal::invalid("shared cost is to be spread evenly, and there is no cost centre")
+                .hint("add one with: --cost-centre tenant:NAME=CENTRE")
+        },
+    )?;
+    ensure(
+        finance.platform_cost_micro <= MOST_PLATFORM_COST_MICRO,
+        || {
+            let millionths = finance.platform_cost_micro;
+            Refusal::invalid(format!(
+                "a platform cost of {millionths} millionths is out of range"
+            ))
+            .allowed("0 to 1000000000")
+        },
+    )
+}
+
+fn is_text(text: &str) -> bool {
+    (1..=LONGEST_TEXT).contains(&text.len()) && !text.chars().any(char::is_control)
+}

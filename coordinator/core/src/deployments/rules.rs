@@ -1,0 +1,563 @@
+//! Deployments: what people ask of them. What follows by itself is in [`rollout`].
+//!
+//! A release is judged once, when it is asked for, and what it was admitted with never changes: whoever
+//! agrees to it agrees to just that, and a replica that starts a month later starts with the same.
+
+use super::types::{
+    Approval, Consent, Deployment, FallenAccuracy, Release, ReleasePhase, ReleaseStep,
+};
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::policy::Role;
+use coordinator_admission::releases::{self, AdmittedRelease, DeployRequest, Goal};
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::{ModelName, TenantName, UserName, may_be_one, names_tenant, tenant_of};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+impl State {
+    /// Models that are served, or were, by name.
+    pub fn deployments(&self) -> &BTreeMap<ModelName, Deployment> {
+        &self.deployments
+    }
+
+    /// Log index at which it last changed where requests go.
+    pub fn routes_index(&self) -> u64 {
+        self.routes_index
+    }
+
+    /// What a deployment would be admitted as, or why it is refused.
+    pub fn admit_release(
+        &self,
+        request: &DeployRequest,
+        tenant: &TenantName,
+        role: Role,
+    ) -> Result<AdmittedRelease, Refusal> {
+        let known = self.deployments.get(&request.model);
+        if let Some(owner) = known
+            .map(|known| &known.tenant)
+            .filter(|owner| *owner != tenant)
+        {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("{} is served by tenant {owner}", request.model),
+            )
+            .hint("register it under a name of your own"));
+        }
+        let release = known.and_then(|known| known.releases.get(&request.version));
+        if let Some(release) = release.filter(|release| !release.phase.is_over())
+            && !is_promotion(release, request)
+        {
+            return Err(already(request, release));
+        }
+        let mut request = request.clone();
+        if let Some(staged) = release.filter(|release| !release.phase.is_over()) {
+            let before = &staged.spec.request;
+            // Whoever agreed that it is staged untried did not agree to more.
+            request.bypass_pipeline |= before.bypass_pipeline;
+            if request.overrides == Default::default() {
+                // It goes on as it is, for the reason that was given for it.
+                request.overrides.clone_from(&before.overrides);
+                request.reason = request.reason.or_else(|| before.reason.clone());
+            }
+        }
+        let asked = request.version;
+        let earlier = known
+            .into_iter()
+            .flat_map(|known| &known.releases)
+            .filter(|(version, _)| **version != asked)
+            .filter_map(|(_, release)| release.spec.request.reason.as_deref());
+        let around = self.surroundings(tenant)?.asked_by(Some(role));
+        let mut admitted = releases::resolve(around, request, earlier)?;
+        if let Some(staged) = release.filter(|release| !release.phase.is_over()) {
+            // What was tried is what comes into production, whatever the policy says by now.
+            admitted.spec.image.clone_from(&staged.spec.image);
+        }
+        // Its runs are admitted as all others are: cost tags, caps, quota, whether any node could hold one.
+        for spec in [admitted.spec.validation(), admitted.spec.replica()] {
+            let run = self.admit(tenant, Some(role), spec)?;
+            for warning in run.warnings {
+                if !admitted.warnings.contains(&warning) {
+                    admitted.warnings.push(warning);
+                }
+            }
+        }
+        Ok(admitted)
+    }
+
+    pub(super) fn deploy(
+        &mut self,
+        request: &DeployRequest,
+        tenant: &TenantName,
+        user: &UserName,
+        role: Role,
+        actor: &str,
+    ) -> Outcome {
+        let admitted = self.admit_release(request, tenant, role)?;
+        let time_us = self.time_us;
+        let model = &request.model;
+        let needs_approval = !admitted.needs_approval.is_empty();
+        let approval = needs_approval.then(|| Approval {
+            digest: digest(&admitted),
+            needed_for: admitted.needs_approval.clone(),
+            expires_us: time_us
+                .saturating_add(self.policy.serving.approval_within_ms.saturating_mul(1000)),
+            consent: None,
+        });
+        let deployment = self
+            .deployments
+            .entry(model.clone())
+            .or_insert_with(|| Deployment::new(model.clone(), tenant.clone()));
+        let warnings = admitted.warnings;
+        let changed = vec![Event::DeploymentChanged {
+            model: model.clone(),
+            warnings,
+        }];
+        let staged = deployment
+            .releases
+            .get_mut(&request.version)
+            .filter(|release| !release.phase.is_over());
+        if let Some(release) = staged.filter(|_| !needs_approval) {
+            // Tried already, and its replicas go on. In staging it may have had fewer than production wants.
+            release.replicas = release.replicas.max(admitted.spec.replicas);
+            release.least_replicas = release.least_replicas.max(admitted.spec.replicas);
+            release.spec = Arc::new(admitted.spec);
+            release.goal = Goal::Production;
+            release.shadow_percent = 0;
+            return Ok(changed);
+        }
+        let left = deployment
+            .releases
+            .get(&request.version)
+            .map(|release| release.runs.clone())
+            .unwrap_or_default();
+        let mut release = Release {
+            goal: request.goal,
+            phase: ReleasePhase::AwaitingApproval,
+            canary_percent: 0,
+            shadow_percent: 0,
+            is_paused: false,
+            is_rollback: false,
+            replicas: admitted.spec.replicas,
+            least_replicas: admitted.spec.replicas,
+            validation: None,
+            runs: left,
+            unready_ends: 0,
+            by: user.clone(),
+            actor: names_tenant(actor).then(|| actor.to_owned()),
+            steps: Vec::new(),
+            approval,
+            failure: None,
+            drifted: BTreeSet::new(),
+            fallen: None,
+            measured_mib: None,
+            spec: Arc::new(admitted.spec),
+        };
+        let first = if needs_approval {
+            ReleasePhase::AwaitingApproval
+        } else {
+            first_phase(&release)
+        };
+        release.enter(first, time_us);
+        deployment.releases.insert(request.version, release);
+        self.notify_of_approval(model, request.version);
+        Ok(changed)
+    }
+
+    pub(super) fn consent(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+        read: &str,
+        said: Consent,
+        token: &str,
+        actor: &str,
+    ) -> Outcome {
+        let time_us = self.time_us;
+        let makers = self.token(token).ok().map(|token| self.makers_of(token));
+        // A person who signs on may have changed tenant since they asked, and their name alone identifies them.
+        let has_account = self.account(&said.by).is_ok();
+        let release = self.release_mut(model, version)?;
+        let asker = release.asker();
+        let name = format!("{model} v{version}");
+        let Some(approval) = release
+            .approval
+            .as_mut()
+            .filter(|_| release.phase == ReleasePhase::AwaitingApproval)
+        else {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!(
+                    "{name} awaits nobody's approval: it is {}",
+                    release.phase.as_str()
+                ),
+            )
+            .hint("see what does with: platform approvals list"));
+        };
+        if approval.digest != read {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("{name} is not any more what was read: it was asked for anew"),
+            )
+            .hint(format!(
+                "read it again with: platform approvals show {model}/v{version}"
+            )));
+        }
+        if approval.expires_us <= time_us {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("nobody agreed to {name} in time"),
+            )
+            .hint(format!(
+                "have {} ask again: platform deploy {model}",
+                release.by
+            )));
+        }
+        // Whoever asked, by whatever token, and whoever holds one that they made.
+        let is_theirs =
+            makers.is_none_or(|makers| makers.iter().any(|maker| may_be_one(maker, &asker)));
+        let is_the_asker = if names_tenant(actor) && !has_account {
+            may_be_one(actor, &asker)
+        } else {
+            said.by == release.by
+        };
+        if is_the_asker || is_theirs {
+            return Err(Refusal::refused(format!(
+                "{} asked for {name}, and a second person has to agree",
+                release.by
+            ))
+            .allowed(
+                "a tenant-admin who neither asked for it nor was given this token by whoever did",
+            ));
+        }
+        let agrees = said.agrees;
+        let why = said.reason.clone();
+        let by = said.by.clone();
+        approval.consent = Some(said);
+        if agrees {
+            let first = first_phase(release);
+            release.enter(first, time_us);
+        } else {
+            let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+            release.failure = Some(format!("{by} did not agree{why}"));
+            release.enter(ReleasePhase::Failed, time_us);
+        }
+        Ok(vec![changed(model)])
+    }
+
+    pub(super) fn scale(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+        replicas: u32,
+        reason: Option<&str>,
+    ) -> Outcome {
+        let policy = self.policy.serving.clone();
+        releases::check_replicas(&policy, replicas)?;
+        let release = self.release_mut(model, version)?;
+        if !release.phase.wants_replicas() {
+            return Err(not_served(model, version, release.phase));
+        }
+        if replicas == 0 {
+            return Err(Refusal::invalid("0 replicas serve nothing")
+                .allowed("1 or more")
+                .hint(format!(
+                    "to stop serving it: platform deployments stop {model}"
+                )));
+        }
+        if replicas > policy.replicas.max(release.least_replicas) {
+            let excuse = format!("replicas={replicas} instead of {}", release.least_replicas);
+            releases::check_reason(reason, &[excuse], std::iter::empty())?;
+        }
+        let is_thin = replicas < 2 && release.goal == Goal::Production;
+        if is_thin && !release.spec.request.is_stateful && replicas < release.least_replicas {
+            return Err(Refusal::refused(format!(
+                "{replicas} replica in production wants a second person's approval, and the model is not stateful"
+            ))
+            .allowed("2 or more")
+            .hint(format!(
+                "ask for it with: platform deploy {model} --version {version} --production --override replicas={replicas}"
+            )));
+        }
+        release.replicas = replicas;
+        release.least_replicas = replicas;
+        Ok(vec![changed(model)])
+    }
+
+    /// Has a staged release sent copies of what production is asked, whose answers nobody gets.
+    pub(super) fn shadow(&mut self, model: &ModelName, version: u64, percent: u32) -> Outcome {
+        if percent > 100 {
+            return Err(
+                Refusal::invalid(format!("{percent} % is more than all requests"))
+                    .allowed("0 to 100; 0 ends it"),
+            );
+        }
+        let release = self.release_mut(model, version)?;
+        if release.phase != ReleasePhase::Staged || release.goal != Goal::Staging {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!(
+                    "{model} v{version} cannot see copies: it is {}",
+                    release.phase.as_str()
+                ),
+            )
+            .allowed("a release that stays in staging")
+            .hint(format!(
+                "stage it with: platform deploy {model} --version {version}"
+            )));
+        }
+        release.shadow_percent = percent;
+        Ok(vec![changed(model)])
+    }
+
+    pub(super) fn note_drift(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+        columns: &BTreeSet<String>,
+    ) -> Outcome {
+        let release = self.release_mut(model, version)?;
+        if release.drifted == *columns {
+            return Ok(Vec::new());
+        }
+        let has_begun = release.drifted.is_empty();
+        release.drifted.clone_from(columns);
+        if let Some(cause) = release.drift_words().filter(|_| has_begun) {
+            self.raise_alert(model, &cause);
+            self.notify_of_drift(model, &cause);
+        }
+        Ok(vec![changed(model)])
+    }
+
+    pub(super) fn note_accuracy(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+        fallen: Option<FallenAccuracy>,
+    ) -> Outcome {
+        let release = self.release_mut(model, version)?;
+        if release.fallen.is_some() == fallen.is_some() {
+            return Ok(Vec::new());
+        }
+        release.fallen = fallen;
+        if let Some(cause) = release.accuracy_words() {
+            self.raise_alert(model, &cause);
+            self.notify_of_drift(model, &cause);
+        }
+        Ok(vec![changed(model)])
+    }
+
+    /// Gives a release as many replicas as its requests need, within what somebody asked for and the policy allows.
+    pub(super) fn autoscale(&mut self, model: &ModelName, version: u64, replicas: u32) -> Outcome {
+        let most = self.policy.serving.most_replicas;
+        let release = self.release_mut(model, version)?;
+        if !release.phase.wants_replicas() {
+            // It was stopped while this was on its way.
+            return Ok(Vec::new());
+        }
+        let least = if release.may_sleep() && replicas == 0 {
+            0
+        } else {
+            release.least_replicas
+        };
+        release.replicas = replicas.clamp(least, most.max(least));
+        Ok(vec![changed(model)])
+    }
+
+    pub(super) fn pause(&mut self, model: &ModelName, version: u64, is_paused: bool) -> Outcome {
+        let release = self.release_mut(model, version)?;
+        if release.phase.is_over() || release.phase == ReleasePhase::Serving {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!(
+                    "{model} v{version} is on no way: it is {}",
+                    release.phase.as_str()
+                ),
+            ));
+        }
+        release.is_paused = is_paused;
+        Ok(vec![changed(model)])
+    }
+
+    /// Gives up what is on trial; where nothing is, brings back what was in production before.
+    pub(super) fn roll_back(&mut self, model: &ModelName) -> Outcome {
+        let time_us = self.time_us;
+        let deployment = self.deployment_mut(model)?;
+        let mut releases = deployment.releases.values_mut();
+        if let Some(release) = releases.find(|release| release.is_on_trial()) {
+            release.failure = Some("rolled back on request".to_owned());
+            release.enter(ReleasePhase::Failed, time_us);
+            return Ok(vec![changed(model)]);
+        }
+        let previous = deployment
+            .previous
+            .and_then(|version| deployment.releases.get_mut(&version));
+        let Some(release) = previous else {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("{model} had no other version in production before"),
+            )
+            .hint(format!(
+                "see what there was with: platform deployments history {model}"
+            )));
+        };
+        release.goal = Goal::Production;
+        release.is_rollback = true;
+        release.is_paused = false;
+        release.unready_ends = 0;
+        release.failure = None;
+        release.enter(ReleasePhase::Starting, time_us);
+        Ok(vec![changed(model)])
+    }
+
+    pub(super) fn stop_serving(&mut self, model: &ModelName, version: Option<u64>) -> Outcome {
+        let time_us = self.time_us;
+        if let Some(version) = version {
+            let phase = self.release_mut(model, version)?.phase;
+            if phase.is_over() {
+                return Err(not_served(model, version, phase));
+            }
+        }
+        let deployment = self.deployment_mut(model)?;
+        let stops = deployment.releases.iter_mut().filter(|(one, release)| {
+            version.is_none_or(|version| version == **one) && !release.phase.is_over()
+        });
+        let mut stopped = BTreeSet::new();
+        for (version, release) in stops {
+            release.enter(ReleasePhase::Retiring, time_us);
+            stopped.insert(*version);
+        }
+        if stopped.is_empty() {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("no version of {model} is served"),
+            ));
+        }
+        if let Some(production) = deployment.production.filter(|one| stopped.contains(one)) {
+            deployment.production = None;
+            deployment.previous = Some(production);
+        }
+        Ok(vec![changed(model)])
+    }
+
+    fn deployment_mut(&mut self, model: &ModelName) -> Result<&mut Deployment, Refusal> {
+        self.deployments
+            .get_mut(model)
+            .ok_or_else(|| unknown_deployment(model.as_str()))
+    }
+
+    pub(crate) fn release_mut(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+    ) -> Result<&mut Release, Refusal> {
+        let deployment = self.deployment_mut(model)?;
+        let known: Vec<String> = deployment
+            .releases
+            .keys()
+            .map(|one| format!("v{one}"))
+            .collect();
+        deployment.releases.get_mut(&version).ok_or_else(|| {
+            Refusal::new(
+                RefusalKind::NotFound,
+                format!("{model} v{version} was never deployed"),
+            )
+            .allowed(known.join(", "))
+            .hint(format!(
+                "deploy it with: platform deploy {model} --version {version}"
+            ))
+        })
+    }
+}
+
+impl Release {
+    /// Who asked for it, as an actor.
+    pub fn asker(&self) -> String {
+        let by = || format!("user:{}", self.by);
+        self.actor.clone().unwrap_or_else(by)
+    }
+
+    /// Whether it is on its way into production, with or without a part of the requests.
+    pub fn is_on_trial(&self) -> bool {
+        self.goal == Goal::Production
+            && matches!(self.phase, ReleasePhase::Promoting | ReleasePhase::Starting)
+    }
+
+    /// The tenant of who asked for it, where that is not the one that serves it.
+    pub fn home(&self, served_by: &TenantName) -> Option<TenantName> {
+        let home = self.actor.as_deref().and_then(tenant_of);
+        home.filter(|home| home != served_by)
+    }
+
+    /// Goes on to a phase, and remembers when.
+    pub(crate) fn enter(&mut self, phase: ReleasePhase, at_us: u64) {
+        self.phase = phase;
+        self.steps.push(ReleaseStep {
+            phase,
+            at_us,
+            canary_percent: self.canary_percent,
+        });
+    }
+}
+
+/// The refusal of a deployment that is not there.
+pub fn unknown_deployment(model: &str) -> Refusal {
+    Refusal::new(
+        RefusalKind::NotFound,
+        format!("nothing of model {model:?} is deployed"),
+    )
+    .hint("see what is with: platform deployments list")
+}
+
+fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Refusal {
+    Refusal::new(
+        RefusalKind::Conflict,
+        format!("{model} v{version} is not served: it is {}", phase.as_str()),
+    )
+    .hint(format!(
+        "deploy it again with: platform deploy {model} --version {version}"
+    ))
+}
+
+fn already(request: &DeployRequest, release: &Release) -> Refusal {
+    let (model, version) = (&request.model, request.version);
+    Refusal::new(
+        RefusalKind::Conflict,
+        format!("{model} v{version} is deployed already: it is {}", release.phase.as_str()),
+    )
+    .hint(format!(
+        "change its replicas with: platform deployments scale {model} --version {version}; end it with: platform \
+         deployments stop {model} --version {version}"
+    ))
+}
+
+/// Whether it only asks for what is staged, as it is, to go on into production.
+fn is_promotion(release: &Release, request: &DeployRequest) -> bool {
+    let asked = &release.spec.request;
+    request.goal == Goal::Production
+        && release.goal == Goal::Staging
+        && release.phase != ReleasePhase::AwaitingApproval
+        && !request.bypass_pipeline
+        && (request.overrides == asked.overrides || request.overrides == Default::default())
+}
+
+fn first_phase(release: &Release) -> ReleasePhase {
+    if release.spec.request.bypass_pipeline {
+        ReleasePhase::Starting
+    } else {
+        ReleasePhase::Validating
+    }
+}
+
+pub(super) fn changed(model: &ModelName) -> Event {
+    Event::DeploymentChanged {
+        model: model.clone(),
+        warnings: Vec::new(),
+    }
+}
+
+/// BLAKE3 of all that a second person agrees to.
+fn digest(admitted: &AdmittedRelease) -> String {
+    let bytes = rmp_serde::to_vec_named(&admitted.spec)
+        .expect("a specification of maps, numbers and text always encodes");
+    blake3::hash(&bytes).to_hex().to_string()
+}

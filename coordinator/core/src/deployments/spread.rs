@@ -1,0 +1,68 @@
+//! Where the replicas of a release are, so that scaling up and down keeps them on different nodes and racks.
+
+use super::types::Release;
+use crate::placement::Placement;
+use crate::runs::Run;
+use crate::state::State;
+use coordinator_admission::NodeDescription;
+use coordinator_admission::workload::ServingPart;
+use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId};
+use std::collections::BTreeSet;
+
+impl State {
+    /// The node of each other replica of this run's release, including `planned` ones. Empty for a run that
+    /// is not a replica. Replicas that are about to leave do not count.
+    pub fn nodes_of_other_replicas(
+        &self,
+        run: &Run,
+        planned: &[Placement],
+    ) -> Vec<&NodeDescription> {
+        let Some(release) = self.release_of_replica(run) else {
+            return Vec::new();
+        };
+        let planned = planned
+            .iter()
+            .filter(|placement| release.runs.contains(&placement.run))
+            .filter_map(|placement| self.nodes.get(&placement.members.first()?.node))
+            .map(|node| node.description.as_ref());
+        let live = release.runs.iter().filter_map(|id| self.lasting_node(*id));
+        live.chain(planned).collect()
+    }
+
+    fn release_of_replica(&self, run: &Run) -> Option<&Release> {
+        let serving = run.spec.serving?;
+        let model = ModelName::new(run.spec.model.as_deref()?).ok()?;
+        let release = self.deployments.get(&model)?.releases.get(&serving.version);
+        release.filter(|_| serving.part == ServingPart::Replica)
+    }
+
+    /// The node of a replica, unless the replica is stopping or the node is draining.
+    fn lasting_node(&self, id: RunId) -> Option<&NodeDescription> {
+        let run = self.runs.get(&id)?;
+        let member = run.live_members().next()?;
+        let stays = run.stop_reason().is_none() && !self.is_drained(member);
+        let node = self.nodes.get(&member.node).filter(|_| stays)?;
+        Some(&node.description)
+    }
+
+    /// Ready replicas in the order in which scaling down stops them: from the node with the most replicas,
+    /// then from the rack with the most, then the newest.
+    pub(super) fn scale_down_order(&self, ready: &BTreeSet<RunId>) -> impl Iterator<Item = RunId> {
+        // Earlier rules ignored the nodes, and their logs must replay to the same state.
+        let node = |id| {
+            self.lasting_node(id)
+                .filter(|_| self.rules >= INTEGRITY_LEVEL)
+        };
+        let mut left: Vec<_> = ready.iter().map(|id| (*id, node(*id))).collect();
+        std::iter::from_fn(move || {
+            let crowding = |node: &NodeDescription| {
+                let all = || left.iter().filter_map(|(_, other)| *other);
+                let on_node = all().filter(|other| other.name == node.name);
+                let in_rack = all().filter(|other| other.rack.is_some() && other.rack == node.rack);
+                (on_node.count(), in_rack.count())
+            };
+            let next = (0..left.len()).max_by_key(|at| (left[*at].1.map(crowding), *at))?;
+            Some(left.remove(next).0)
+        })
+    }
+}

@@ -1,0 +1,36 @@
+//! What if a waiting run asked for something else: for trials on a copy, never for what is replicated.
+
+use crate::runs::RunPhase;
+use crate::state::State;
+use coordinator_admission::workload::WorkloadSpec;
+use platform_spec::RunId;
+use std::sync::Arc;
+
+impl State {
+    /// Replaces the predicted duration of a queued run.
+    pub fn set_prediction(&mut self, id: RunId, duration_ms: u64) {
+        if self.derived.queues.place(id).is_some()
+            && let Some(run) = self.runs.get_mut(&id)
+        {
+            self.derived.queues.remove(run);
+            run.predicted_ms = Some(duration_ms);
+            self.file_anew(id);
+        }
+    }
+
+    /// This state, had the waiting run `id` asked for `spec`, at its old place in the queue. The spec
+    /// must be resolved ([`crate::policy::resolve`]). A run that does not wait, or is held, is left as it is.
+    pub fn supposing(mut self, id: RunId, spec: WorkloadSpec) -> Self {
+        if self.runs.get(&id).is_some_and(|run| self.is_held(run)) {
+            return self;
+        }
+        if let Some(run) = self.runs.get_mut(&id)
+            && run.phase == RunPhase::Queued
+        {
+            self.derived.queues.remove(run);
+            run.spec = Arc::new(spec);
+            self.file_anew(id);
+        }
+        self
+    }
+}

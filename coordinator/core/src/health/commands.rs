@@ -1,0 +1,86 @@
+//! Faults, and devices that are withdrawn.
+
+use crate::audit::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::policy::Fault;
+use platform_spec::{DeviceId, HEALTH_LEVEL, NodeName};
+use serde::{Deserialize, Serialize};
+
+/// Record all faults that an agent sees on its node and devices.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteFaults {
+    /// Node.
+    pub node: NodeName,
+    /// Each of them once.
+    pub faults: Vec<Fault>,
+}
+
+impl Applied for NoteFaults {
+    fn feature_level(&self) -> u32 {
+        HEALTH_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.note_faults(&self.node, &self.faults)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with_list("faults", &self.faults)
+    }
+}
+
+/// Withdraw a device until it is released.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Quarantine {
+    /// Node.
+    pub node: NodeName,
+    /// Device.
+    pub device: DeviceId,
+    /// Why.
+    pub reason: String,
+}
+
+impl Applied for Quarantine {
+    fn feature_level(&self) -> u32 {
+        HEALTH_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.quarantine(&self.node, &self.device, &self.reason)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("{}/{}", self.node, self.device)
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("reason", &self.reason)
+    }
+}
+
+/// Give a withdrawn device to runs again.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReleaseDevice {
+    /// Node.
+    pub node: NodeName,
+    /// Device.
+    pub device: DeviceId,
+}
+
+impl Applied for ReleaseDevice {
+    fn feature_level(&self) -> u32 {
+        HEALTH_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.release_device(&self.node, &self.device)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("{}/{}", self.node, self.device)
+    }
+}

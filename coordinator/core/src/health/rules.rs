@@ -1,0 +1,180 @@
+//! Faults of nodes and devices: what an agent tells of, what the policy does about it, and an operator's word.
+
+use super::types::{KnownFault, MOST_FAULTS, known_after};
+use crate::nodes::{NodeCondition, unknown_node};
+use crate::runs::StopReason;
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::policy::{Fault, FaultResponse};
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::{DeviceId, NodeName, RunId};
+use std::collections::BTreeSet;
+
+/// What an operator's own quarantine is called among the faults.
+pub const BY_OPERATOR: &str = "operator";
+/// Of a fault's name and words together.
+const LONGEST_FAULT: usize = 1000;
+
+impl State {
+    /// What would be known of a node's faults after its agent told of these; `None`: nothing that is not known.
+    pub fn faults_after(&self, node: &NodeName, seen: &[Fault]) -> Option<Vec<KnownFault>> {
+        let node = self.nodes.get(node)?;
+        let boot_id = &node.description.boot_id;
+        let after = known_after(&node.faults, seen, &self.policy.health, boot_id);
+        (after != node.faults).then_some(after)
+    }
+
+    pub(super) fn note_faults(&mut self, name: &NodeName, seen: &[Fault]) -> Outcome {
+        let longest = seen
+            .iter()
+            .map(|fault| fault.name.len() + fault.words.len())
+            .max()
+            .unwrap_or(0);
+        if seen.len() > MOST_FAULTS || longest > LONGEST_FAULT {
+            return Err(Refusal::invalid(format!(
+                "node {name} tells of {} faults, the longest in {longest} bytes",
+                seen.len()
+            ))
+            .allowed(format!("up to {MOST_FAULTS} of {LONGEST_FAULT} bytes")));
+        }
+        if !self.nodes.contains_key(name) {
+            return Err(unknown_node(name.as_str(), self.nodes.keys()));
+        }
+        Ok(match self.faults_after(name, seen) {
+            Some(after) => self.take_faults(name, after),
+            None => Vec::new(),
+        })
+    }
+
+    /// Withdraws a device by an operator's word. Who holds it goes on elsewhere.
+    pub(super) fn quarantine(
+        &mut self,
+        name: &NodeName,
+        device: &DeviceId,
+        reason: &str,
+    ) -> Outcome {
+        let mut faults = self.faults_with(name, device)?;
+        faults.retain(|known| known.fault.name != BY_OPERATOR || !known.is_of(device));
+        faults.push(KnownFault {
+            fault: Fault {
+                device: Some(device.clone()),
+                name: BY_OPERATOR.to_owned(),
+                words: reason.to_owned(),
+                since_us: self.time_us,
+                needs_reset: false,
+            },
+            response: FaultResponse::Quarantine,
+            boot_id: None,
+            is_released: false,
+        });
+        Ok(self.take_faults(name, faults))
+    }
+
+    /// Gives a device to runs again, whatever kept it from them until now.
+    pub(super) fn release_device(&mut self, name: &NodeName, device: &DeviceId) -> Outcome {
+        let mut faults = self.faults_with(name, device)?;
+        let withholds = |known: &KnownFault| known.is_of(device) && known.withholds();
+        if !faults.iter().any(withholds) {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("device {device} of node {name} is not withheld from runs"),
+            )
+            .hint(format!("see its devices with: platform nodes show {name}")));
+        }
+        faults.retain(|known| !(known.is_of(device) && known.fault.name == BY_OPERATOR));
+        for known in faults.iter_mut().filter(|known| withholds(known)) {
+            known.is_released = true;
+        }
+        Ok(self.take_faults(name, faults))
+    }
+
+    /// The faults of a node that has this device, or had it.
+    ///
+    /// # Errors
+    ///
+    /// There is no such node or device.
+    pub fn faults_with(
+        &self,
+        name: &NodeName,
+        device: &DeviceId,
+    ) -> Result<Vec<KnownFault>, Refusal> {
+        let Some(node) = self.nodes.get(name) else {
+            return Err(unknown_node(name.as_str(), self.nodes.keys()));
+        };
+        let devices = &node.description.devices;
+        let is_known = devices.iter().any(|known| known.id == *device)
+            || node.faults.iter().any(|known| known.is_of(device));
+        if !is_known {
+            let known: Vec<&str> = devices.iter().map(|device| &*device.id.0).collect();
+            return Err(Refusal::new(
+                RefusalKind::NotFound,
+                format!("node {name} has no device {device}"),
+            )
+            .allowed(if known.is_empty() {
+                "it has none".to_owned()
+            } else {
+                known.join(", ")
+            }));
+        }
+        Ok(node.faults.clone())
+    }
+
+    /// Makes these the faults of a node, with all that follows of those that are new.
+    fn take_faults(&mut self, name: &NodeName, faults: Vec<KnownFault>) -> Vec<Event> {
+        let Some(node) = self.nodes.get_mut(name) else {
+            return Vec::new();
+        };
+        let was_ready = node.is_ready();
+        let before = std::mem::replace(&mut node.faults, faults);
+        node.withhold();
+        let news: Vec<&KnownFault> = node
+            .faults
+            .iter()
+            .filter(|known| !known.is_released && !before.contains(known))
+            .collect();
+        let cordons = news
+            .iter()
+            .find(|known| known.response == FaultResponse::Cordon);
+        if let Some(known) = cordons
+            && node.condition == NodeCondition::Ready
+        {
+            node.condition = NodeCondition::Cordoned {
+                reason: known.fault.words.clone(),
+            };
+        }
+        // A fault that only has a new time or response was reported before.
+        let unreported: Vec<String> = news
+            .iter()
+            .filter(|new| {
+                !before
+                    .iter()
+                    .any(|old| !old.is_released && old.is_about(&new.fault))
+            })
+            .map(|known| known.in_words())
+            .collect();
+        let mut stopped: Vec<(RunId, String)> = Vec::new();
+        for known in news {
+            if known.response != FaultResponse::Quarantine {
+                continue;
+            }
+            let devices = node.description.devices.iter().zip(&node.devices);
+            let holders: BTreeSet<RunId> = devices
+                .filter(|(device, _)| known.is_of(&device.id))
+                .flat_map(|(_, grants)| grants.holders.keys().map(|key| key.run))
+                .collect();
+            stopped.extend(holders.into_iter().map(|run| (run, known.in_words())));
+        }
+        let is_ready_again = node.is_ready() && !was_ready;
+        self.note_node(name);
+        if !unreported.is_empty() {
+            self.notify_of_node(name, "has a fault", &unreported.join("\n"));
+        }
+        let mut events = vec![Event::NodeChanged { node: name.clone() }];
+        for (run, why) in stopped {
+            events.extend(self.stop_attempt(run, StopReason::Quarantined { why }));
+        }
+        if is_ready_again {
+            events.extend(self.welcome_back(name));
+        }
+        events
+    }
+}

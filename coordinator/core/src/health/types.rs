@@ -1,0 +1,237 @@
+//! What is wrong with a node or one of its devices, and what is done about it.
+//!
+//! An agent says what it sees, and nothing of what follows: that is the policy's, so that it is the same on
+//! every node, survives an agent's restart, and stands in the audit.
+
+use coordinator_admission::policy::{Fault, FaultResponse, HealthPolicy};
+use platform_spec::DeviceId;
+use serde::{Deserialize, Serialize};
+
+/// A fault with what was done about it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownFault {
+    /// What was seen first.
+    pub fault: Fault,
+    /// What is done.
+    pub response: FaultResponse,
+    /// The node's boot in which it was seen, for a restart may have mended it; absent: an operator said so,
+    /// and no restart changes that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_id: Option<String>,
+    /// An operator brought the device back though the agent still tells of this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_released: bool,
+}
+
+impl KnownFault {
+    /// Whether nothing new may be placed on what it is about.
+    pub fn withholds(&self) -> bool {
+        !self.is_released
+            && matches!(
+                self.response,
+                FaultResponse::Avoid | FaultResponse::Quarantine
+            )
+    }
+
+    /// Whether it is a fault of this device.
+    pub fn is_of(&self, device: &DeviceId) -> bool {
+        self.fault.device.as_ref() == Some(device)
+    }
+
+    /// With the device that it is about.
+    pub fn in_words(&self) -> String {
+        match &self.fault.device {
+            Some(device) => format!("{device}: {}", self.fault.words),
+            None => self.fault.words.clone(),
+        }
+    }
+
+    pub(crate) fn is_about(&self, fault: &Fault) -> bool {
+        self.fault.name == fault.name && self.fault.device == fault.device
+    }
+
+    /// Whether it stays though the agent tells of it no more.
+    fn outlasts(&self, boot_id: &str) -> bool {
+        self.response == FaultResponse::Quarantine
+            && !self.is_released
+            && self.boot_id.as_deref().is_none_or(|seen| seen == boot_id)
+    }
+}
+
+/// Faults that one node may have: some for each of its devices.
+pub const MOST_FAULTS: usize = 1024;
+
+/// What is known of a node once its agent has said what it sees now, in this boot. Changes nothing where the agent
+/// says the same again in other words.
+pub fn known_after(
+    known: &[KnownFault],
+    seen: &[Fault],
+    policy: &HealthPolicy,
+    boot_id: &str,
+) -> Vec<KnownFault> {
+    let seen_now = seen.iter().filter_map(|fault| {
+        let before = known.iter().find(|known| known.is_about(fault));
+        let stands = before.filter(|before| {
+            (before.is_released && before.fault.since_us == fault.since_us)
+                || before.outlasts(boot_id)
+        });
+        // A device that broke again is not to be taken for broken anew once it has been released.
+        let newest = |before: &KnownFault| {
+            let mut known = before.clone();
+            if fault.needs_reset {
+                known.fault.since_us = fault.since_us;
+            }
+            known
+        };
+        if let Some(before) = stands {
+            return Some(newest(before));
+        }
+        let response = policy.response(fault);
+        let same = before.filter(|before| {
+            !before.is_released
+                && before.response == response
+                && before.boot_id.as_deref() == Some(boot_id)
+        });
+        let fresh = || KnownFault {
+            fault: fault.clone(),
+            response,
+            boot_id: Some(boot_id.to_owned()),
+            is_released: false,
+        };
+        (response != FaultResponse::Ignore).then(|| same.map_or_else(fresh, newest))
+    });
+    let is_seen = |known: &KnownFault| seen.iter().any(|fault| known.is_about(fault));
+    let lasting = known
+        .iter()
+        .filter(|known| !is_seen(known) && known.outlasts(boot_id))
+        .take(MOST_FAULTS.saturating_sub(seen.len()))
+        .cloned();
+    let mut after: Vec<KnownFault> = seen_now.chain(lasting).collect();
+    after.sort_by(|one, other| {
+        let key = |known: &KnownFault| (known.fault.device.clone(), known.fault.name.clone());
+        key(one).cmp(&key(other))
+    });
+    after.dedup_by(|one, other| one.is_about(&other.fault));
+    after
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coordinator_admission::policy::FAILED_LAUNCHES;
+
+    const BOOT: &str = "boot-1";
+
+    fn fault(name: &str, since_us: u64) -> Fault {
+        Fault {
+            device: Some(DeviceId("GPU-1".into())),
+            name: name.to_owned(),
+            words: format!("{name} was seen"),
+            since_us,
+            needs_reset: false,
+        }
+    }
+
+    fn after(known: &[KnownFault], seen: &[Fault], boot_id: &str) -> Vec<KnownFault> {
+        known_after(known, seen, &HealthPolicy::default(), boot_id)
+    }
+
+    #[test]
+    fn a_fault_is_answered_by_its_own_line_then_the_longest_prefix_then_by_being_shown() {
+        use coordinator_admission::policy::FaultResponse::{
+            Avoid, Cordon, Ignore, Notify, Quarantine,
+        };
+        let mut policy = HealthPolicy::default();
+        policy.responses.insert("xid-14*".to_owned(), Avoid);
+        for (name, expected) in [
+            ("xid-79", Quarantine),
+            ("xid-31", Ignore),
+            ("xid-63", Notify),
+            ("xid-144", Avoid),
+            ("never-heard-of", Notify),
+            (FAILED_LAUNCHES, Avoid),
+        ] {
+            assert_eq!(policy.response(&fault(name, 1)), expected, "{name}");
+        }
+        let broken = |name| Fault {
+            needs_reset: true,
+            ..fault(name, 1)
+        };
+        assert_eq!(policy.response(&broken("xid-143")), Quarantine);
+        policy.responses.insert("xid-143".to_owned(), Notify);
+        assert_eq!(policy.response(&broken("xid-143")), Notify);
+        policy.responses.insert("xid-*".to_owned(), Cordon);
+        assert_eq!(policy.response(&broken("xid-158")), Cordon);
+        let of_node = Fault {
+            device: None,
+            ..fault("xid-79", 1)
+        };
+        assert_eq!(policy.response(&of_node), Cordon);
+    }
+
+    #[test]
+    fn a_quarantine_outlasts_its_fault_until_the_node_restarts_and_what_is_avoided_does_not() {
+        let known = after(&[], &[fault("xid-79", 5), fault("off-platform", 5)], BOOT);
+        assert_eq!(known.len(), 2);
+        assert!(known.iter().all(KnownFault::withholds));
+        let later = after(&known, &[], BOOT);
+        assert_eq!(later.len(), 1, "{later:?}");
+        assert_eq!(later[0].fault.name, "xid-79");
+        assert_eq!(after(&later, &[], "boot-2"), []);
+        // A restart that mends nothing.
+        let again = after(&later, &[fault("xid-79", 9)], "boot-2");
+        assert!(again[0].withholds());
+        assert_eq!(after(&again, &[], "boot-2"), again);
+    }
+
+    #[test]
+    fn a_device_that_was_brought_back_stays_until_the_fault_comes_again() {
+        let mut known = after(&[], &[fault("xid-79", 5)], BOOT);
+        known[0].is_released = true;
+        assert!(!known[0].withholds());
+        assert_eq!(after(&known, &[fault("xid-79", 5)], BOOT), known);
+        let again = after(&known, &[fault("xid-79", 6)], BOOT);
+        assert!(again[0].withholds());
+        assert_eq!(after(&known, &[], BOOT), []);
+    }
+
+    #[test]
+    fn a_device_that_broke_twice_is_released_once() {
+        let broken = |since_us| Fault {
+            needs_reset: true,
+            ..fault("xid-79", since_us)
+        };
+        let known = after(&[], &[broken(5)], BOOT);
+        let mut known = after(&known, &[broken(9)], BOOT);
+        known[0].is_released = true;
+        assert_eq!(after(&known, &[broken(9)], BOOT), known);
+        assert!(after(&known, &[broken(12)], BOOT)[0].withholds());
+    }
+
+    #[test]
+    fn an_agent_that_invents_devices_fills_no_more_than_one_list() {
+        let mut known = Vec::new();
+        for round in 0..3 {
+            let seen = (0..MOST_FAULTS).map(|number| Fault {
+                device: Some(DeviceId(format!("GPU-{round}-{number}").into())),
+                ..fault("xid-79", 1)
+            });
+            known = after(&known, &seen.collect::<Vec<_>>(), BOOT);
+            assert_eq!(known.len(), MOST_FAULTS);
+        }
+    }
+
+    #[test]
+    fn the_same_fault_in_other_words_is_no_news_and_another_policy_is() {
+        let known = after(&[], &[fault("disk-full", 5)], BOOT);
+        let reworded = Fault {
+            words: "97 % are used".to_owned(),
+            ..fault("disk-full", 5)
+        };
+        assert_eq!(after(&known, std::slice::from_ref(&reworded), BOOT), known);
+        let mut policy = HealthPolicy::default();
+        let line = ("disk-full".to_owned(), FaultResponse::Ignore);
+        policy.responses.extend([line]);
+        assert_eq!(known_after(&known, &[reworded], &policy, BOOT), []);
+    }
+}

@@ -1,0 +1,46 @@
+//! Numbers of the versions of models.
+//!
+//! What a version is made of stands in the tracking database. That may be another one tomorrow: coordinators without a
+//! common one each have their own, and one may be lost. No number may then mean two models, for what is deployed is known
+//! by it.
+
+use super::types::NumberedModel;
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::Refusal;
+use platform_spec::{ModelName, TenantName};
+
+impl State {
+    /// Gives the next number, above all that the database knows.
+    pub(super) fn number_model(
+        &mut self,
+        name: &ModelName,
+        tenant: &TenantName,
+        last_known: u64,
+    ) -> Outcome {
+        let numbered = self.models.get(name);
+        if let Some(owner) = numbered.map(|model| &model.tenant)
+            && owner != tenant
+        {
+            return Err(Refusal::refused(format!(
+                "model {name} belongs to tenant {owner}, and only its members add versions"
+            ))
+            .hint(format!(
+                "register under another name, such as {name}-{tenant}, or ask them"
+            )));
+        }
+        let deployed = self.deployments.get(name);
+        let deployed = deployed.and_then(|deployment| deployment.releases.keys().next_back());
+        let last = [numbered.map(|model| model.last_version), deployed.copied()];
+        let last = last.into_iter().flatten().fold(last_known, u64::max);
+        let version = last.saturating_add(1);
+        let numbered = NumberedModel {
+            tenant: tenant.clone(),
+            last_version: version,
+        };
+        self.models.insert(name.clone(), numbered);
+        Ok(vec![Event::ModelNumbered {
+            model: name.clone(),
+            version,
+        }])
+    }
+}

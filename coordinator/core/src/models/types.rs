@@ -1,0 +1,11 @@
+//! The last version number of a model.
+
+use platform_spec::TenantName;
+use serde::{Deserialize, Serialize};
+
+/// A model whose versions were numbered here.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct NumberedModel {
+    pub(super) tenant: TenantName,
+    pub(super) last_version: u64,
+}

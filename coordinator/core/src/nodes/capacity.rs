@@ -1,0 +1,105 @@
+//! What nodes have in sum, pool by pool, and which of them changed since when. Kept beside the nodes
+//! so that neither admission nor a plan scans them: a submit looks at makes of nodes and a plan at what
+//! changed since the last.
+//!
+//! Derived and not stored. Whatever changes a node says so ([`super::State::note_node`],
+//! [`super::State::note_grants`]), as does what changes when a run there will end
+//! ([`super::State::note_end`]), and [`super::State::violations`] compares all of it with a scan.
+
+use super::index::Capacity;
+use super::types::Node;
+use crate::state::State;
+use coordinator_admission::Makes;
+use platform_spec::{NodeName, PoolName, RunId};
+use std::collections::BTreeMap;
+
+impl State {
+    /// A node joined, or its description or condition changed.
+    pub(crate) fn note_node(&mut self, name: &NodeName) {
+        if let Some(node) = self.nodes.get(name) {
+            self.derived.capacity.count(node, self.index);
+        }
+    }
+
+    /// Something was granted on a node, or given back, or will be at another time.
+    pub(crate) fn note_grants(&mut self, name: &NodeName) {
+        if let Some(node) = self.nodes.get(name) {
+            self.derived.capacity.recount(node, self.index);
+        }
+    }
+
+    /// When a run's last attempt ends may be another time than before: its nodes come free then.
+    pub(crate) fn note_end(&mut self, run: RunId) {
+        let attempt = self.runs.get(&run).and_then(|run| run.last_attempt());
+        let nodes: Vec<NodeName> = attempt
+            .into_iter()
+            .flat_map(|attempt| &attempt.members)
+            .map(|member| member.node.clone())
+            .collect();
+        for node in nodes {
+            self.note_grants(&node);
+        }
+    }
+
+    /// Counts every node anew.
+    pub(crate) fn recount_nodes(&mut self) {
+        self.derived.capacity = Capacity::of(
+            self.nodes.values(),
+            self.index,
+            self.tenants.pools_by_model().cloned(),
+        );
+    }
+
+    /// Thousandths of devices that a pool's nodes have, whatever their condition: a quota outlives a
+    /// night in which a node is away.
+    pub fn capacity_milli(&self, pool: &PoolName) -> u64 {
+        self.derived
+            .capacity
+            .sums
+            .get(pool)
+            .map_or(0, |sums| sums.capacity_milli)
+    }
+
+    /// Thousandths of devices of ready nodes of a pool that nobody holds.
+    pub fn idle_milli(&self, pool: &PoolName) -> u64 {
+        self.derived
+            .capacity
+            .sums
+            .get(pool)
+            .map_or(0, |sums| sums.idle_milli)
+    }
+
+    /// Nodes of a pool of whose devices at least so much is idle, in thousandths; the most idle first.
+    pub fn nodes_with_idle(
+        &self,
+        pool: &PoolName,
+        at_least_milli: u64,
+    ) -> impl Iterator<Item = &Node> {
+        self.derived
+            .capacity
+            .by_idle
+            .get(pool)
+            .into_iter()
+            .flat_map(|nodes| nodes.iter().rev())
+            .take_while(move |(idle_milli, _)| *idle_milli >= at_least_milli)
+            .filter_map(|(_, name)| self.nodes.get(name))
+    }
+
+    /// Makes of nodes in each pool that has any, with how many there are of each.
+    pub fn makes(&self) -> &BTreeMap<PoolName, Makes> {
+        &self.derived.capacity.makes
+    }
+
+    /// Nodes that changed in an entry after the one at `index`, or the end of something there. After
+    /// reading a snapshot that is every node to whom held an older index, and none to whom held that of the
+    /// snapshot.
+    pub fn nodes_changed_after(&self, index: u64) -> impl Iterator<Item = &Node> {
+        self.derived
+            .capacity
+            .changed
+            .iter()
+            .rev()
+            .take_while(move |(changed_index, _)| *changed_index > index)
+            .filter_map(|(_, name)| self.nodes.get(name))
+    }
+}

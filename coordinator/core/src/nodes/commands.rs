@@ -1,0 +1,265 @@
+//! What is asked of nodes, and what agents say of theirs.
+
+use super::types::AgentIdentity;
+use crate::audit::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::NodeDescription;
+use platform_spec::{
+    AGENT_KEYS_LEVEL, Epoch, GANG_NETWORKS_LEVEL, LOCALITY_LEVEL, NodeName, TRUE_END_LEVEL,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Bind the name of a node to the agent that is about to register with it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct BindAgent {
+    /// Node.
+    pub node: NodeName,
+    /// Agent.
+    pub agent: AgentIdentity,
+}
+
+impl Applied for BindAgent {
+    fn feature_level(&self) -> u32 {
+        AGENT_KEYS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.bind_agent(&self.node, &self.agent)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("credential", &self.agent.credential)
+    }
+}
+
+/// Continue with epochs after this one: an agent knows later epochs than the state, which was restored from a backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PassEpoch {
+    /// The newest that it has met.
+    pub epoch: Epoch,
+}
+
+impl Applied for PassEpoch {
+    fn feature_level(&self) -> u32 {
+        AGENT_KEYS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.pass_epoch(self.epoch)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("epoch-{}", self.epoch.0)
+    }
+}
+
+/// An agent has opened a session.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RegisterNode {
+    /// What it has.
+    pub description: Box<NodeDescription>,
+}
+
+impl Applied for RegisterNode {
+    fn feature_level(&self) -> u32 {
+        match (self.description.address, self.description.gang_address) {
+            (Some(_), _) => LOCALITY_LEVEL,
+            (None, Some(_)) => GANG_NETWORKS_LEVEL,
+            (None, None) => 1,
+        }
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.register_node(&self.description)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.description.name.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("pool", &self.description.pool)
+            .with("devices", &self.description.devices.len())
+            .with("boot", &self.description.boot_id)
+    }
+}
+
+/// Declare a node lost: its agent was silent for longer than its lease and the safety margin.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct LoseNode {
+    /// Node.
+    pub node: NodeName,
+    /// Of a node that this leader has never heard: when the platform itself was last at work before. Its runs are
+    /// charged until then, for nobody knows how long they went on while the platform was down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_since_us: Option<u64>,
+}
+
+impl Applied for LoseNode {
+    fn feature_level(&self) -> u32 {
+        if self.silent_since_us.is_some() {
+            TRUE_END_LEVEL
+        } else {
+            1
+        }
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.lose_node(&self.node, self.silent_since_us)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+}
+
+/// An operator confirms that nothing runs any more on a lost node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GiveUp {
+    /// Node.
+    pub node: NodeName,
+    /// Why.
+    pub reason: String,
+    /// When it was lost: what was kept for it is charged until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_since_us: Option<u64>,
+}
+
+impl Applied for GiveUp {
+    fn feature_level(&self) -> u32 {
+        if self.silent_since_us.is_some() {
+            TRUE_END_LEVEL
+        } else {
+            1
+        }
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.give_up(&self.node, &self.reason, self.silent_since_us)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("reason", &self.reason)
+    }
+}
+
+/// Place nothing new on a node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Cordon {
+    /// Node.
+    pub node: NodeName,
+    /// Why.
+    pub reason: String,
+}
+
+impl Applied for Cordon {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.cordon(&self.node, &self.reason)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("reason", &self.reason)
+    }
+}
+
+/// Place runs on a node again.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Uncordon {
+    /// Node.
+    pub node: NodeName,
+}
+
+impl Applied for Uncordon {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.uncordon(&self.node)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+}
+
+/// Cordon a node, and stop the runs that have not ended there by a deadline.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Drain {
+    /// Node.
+    pub node: NodeName,
+    /// Why.
+    pub reason: String,
+    /// How long runs may still finish.
+    pub grace_ms: u64,
+}
+
+impl Applied for Drain {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.drain(&self.node, &self.reason, self.grace_ms)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("reason", &self.reason)
+            .with("grace_ms", &self.grace_ms)
+    }
+}
+
+/// Stop what still runs on a drained node: its deadline has passed.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Evict {
+    /// Node.
+    pub node: NodeName,
+}
+
+impl Applied for Evict {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.evict(&self.node)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+}
+
+/// Record all container images that a node holds.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteImages {
+    /// Node.
+    pub node: NodeName,
+    /// As its engine names them.
+    pub images: BTreeSet<String>,
+}
+
+impl Applied for NoteImages {
+    fn feature_level(&self) -> u32 {
+        LOCALITY_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.note_images(&self.node, &self.images)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.node.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("images", &self.images.len())
+    }
+}

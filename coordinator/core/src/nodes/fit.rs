@@ -1,0 +1,22 @@
+//! Whether a rank fits a node's free capacity.
+
+use super::types::Node;
+use coordinator_admission::runs::{Shortfall, fits};
+use coordinator_admission::workload::MemberDemand;
+
+/// Whether the demand fits beside what is granted now. Does not look at the node's condition.
+pub fn fits_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
+    fits(
+        &node.description,
+        demand,
+        |position| {
+            let memory_mib = node.description.devices[position].memory_mib;
+            node.devices[position].fits(
+                demand.grant_on(memory_mib),
+                demand.memory_given_out(memory_mib),
+            )
+        },
+        node.cpu_reserved_milli,
+        node.memory_reserved_mib,
+    )
+}

@@ -1,0 +1,350 @@
+//! Channels of notifications, their settings, and the steps of a delivery. The audit gets no URL, secret or text.
+
+use super::types::{
+    Audience, Channel, ChannelKey, ChannelQueue, ChannelTarget, DeliveryFailure, MailSettings,
+    Notice, Topic,
+};
+use crate::audit::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::{DAY_US, PEOPLE_LEVEL, is_name};
+use serde::{Deserialize, Serialize};
+
+const MOST_CHANNELS: usize = 1_000;
+const MOST_CHANNELS_OF_AN_OWNER: usize = 10;
+const MOST_NETWORKS: usize = 100;
+/// Longer than a week, so that a weekly report is sent once.
+const KEYS_KEPT_US: u64 = 8 * DAY_US;
+const MOST_KEYS: usize = 20_000;
+const LONGEST_KEY_BYTES: usize = 200;
+
+fn changed() -> Outcome {
+    Ok(vec![Event::NotificationsChanged])
+}
+
+/// New settings may repair any channel, so each is tried again at once.
+fn settings_changed(state: &mut State) -> Outcome {
+    for channel in &mut state.notifications.channels {
+        channel.revision = state.index;
+    }
+    changed()
+}
+
+fn channel_name(state: &State, id: u64) -> Option<String> {
+    let channel = state.notifications.channel(id);
+    channel.map(|channel| channel.key.to_string())
+}
+
+/// Queue a notice for the channels of an audience that subscribe to its topic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Notify {
+    /// Up to 200 bytes, shown in the audit. For 8 days a second command with this key changes nothing.
+    pub key: String,
+    /// Its topic.
+    pub topic: Topic,
+    /// Who it is for.
+    pub to: Audience,
+    /// One line, cut at 200 bytes.
+    pub title: String,
+    /// Plain text, cut at 30,000 bytes.
+    pub text: String,
+}
+
+impl Applied for Notify {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        if !(1..=LONGEST_KEY_BYTES).contains(&self.key.len()) {
+            let message = format!("the key of a notice has {} bytes", self.key.len());
+            return Err(Refusal::invalid(message).allowed(format!("1 to {LONGEST_KEY_BYTES}")));
+        }
+        let (now_us, taken) = (state.time_us, &mut state.notifications.taken_us);
+        let is_kept = |at_us: u64| now_us - at_us <= KEYS_KEPT_US;
+        if taken.get(&self.key).copied().is_some_and(is_kept) {
+            return Ok(Vec::new());
+        }
+        taken.retain(|_, at_us| is_kept(*at_us));
+        if taken.len() >= MOST_KEYS {
+            let message = format!("{MOST_KEYS} reports and requests were sent within 8 days");
+            return Err(Refusal::refused(message).hint("try again later"));
+        }
+        taken.insert(self.key.clone(), now_us);
+        let notice = Notice::new(now_us, self.topic, &self.key, &self.title, &self.text);
+        state.notify_audience(&self.to, &notice);
+        changed()
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.key.clone()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("topic", self.topic.as_str())
+    }
+}
+
+/// Create a channel, or replace its destination and topics.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetChannel {
+    /// Owner and name.
+    pub key: ChannelKey,
+    /// Where its messages go.
+    pub target: ChannelTarget,
+    /// What it subscribes to.
+    pub topics: Vec<Topic>,
+    /// Whether a channel of this name may exist. It keeps its queue.
+    pub replace: bool,
+}
+
+impl Applied for SetChannel {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let (ChannelKey { owner, name }, index) = (&self.key, state.index);
+        if !is_name(name) {
+            return Err(
+                Refusal::invalid(format!("channel name {name:?} is not valid")).allowed(
+                    "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
+                ),
+            );
+        }
+        let channels = &mut state.notifications.channels;
+        if let Some(known) = channels.iter_mut().find(|known| known.key == self.key) {
+            if !self.replace {
+                let message = format!("{owner} has a channel {name} already");
+                return Err(Refusal::new(RefusalKind::Conflict, message)
+                    .hint("choose another name, or change this channel with --replace"));
+            }
+            known.target = self.target.clone();
+            known.topics.clone_from(&self.topics);
+            known.revision = index;
+            return changed();
+        }
+        let own = channels
+            .iter()
+            .filter(|one| one.key.owner == *owner)
+            .count();
+        if own >= MOST_CHANNELS_OF_AN_OWNER || channels.len() >= MOST_CHANNELS {
+            let all = channels.len();
+            return Err(Refusal::refused(format!(
+                "{owner} has {own} channels, and the platform {all}"
+            ))
+            .allowed(format!(
+                "{MOST_CHANNELS_OF_AN_OWNER} for each owner, {MOST_CHANNELS} in all"
+            ))
+            .hint("remove one with: platform notifications remove NAME"));
+        }
+        channels.push(Channel {
+            id: index,
+            key: self.key.clone(),
+            target: self.target.clone(),
+            topics: self.topics.clone(),
+            revision: index,
+            queue: ChannelQueue::default(),
+        });
+        changed()
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.key.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("kind", &self.target.kind)
+            .with("to", &self.target.shown)
+            .with("topics", &self.topics)
+    }
+}
+
+/// Remove a channel with what it has not delivered.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RemoveChannel {
+    /// Owner and name.
+    pub key: ChannelKey,
+}
+
+impl Applied for RemoveChannel {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let id = state.notifications.named(&self.key)?.id;
+        state.notifications.channels.retain(|one| one.id != id);
+        changed()
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.key.to_string()
+    }
+
+    fn record(&self, state: &State) -> Record {
+        let channel = state.notifications.named(&self.key).ok();
+        Record::default().with("undelivered", &channel.map(|one| one.queue.undelivered()))
+    }
+}
+
+/// Set or remove the SMTP server.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetMailServer {
+    /// Absent: there is none from now on.
+    pub mail: Option<Box<MailSettings>>,
+}
+
+impl Applied for SetMailServer {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.notifications.mail = self.mail.as_deref().cloned();
+        settings_changed(state)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        let server = self.mail.as_ref();
+        server.map_or("none".to_owned(), |one| {
+            format!("{}:{}", one.host, one.port)
+        })
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        self.mail.as_ref().map_or_else(Record::default, |mail| {
+            Record::default()
+                .with("security", &mail.security)
+                .with("from", &mail.from)
+                .with("user", &mail.user)
+        })
+    }
+}
+
+/// Let webhooks reach an inner network, or forbid it again.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AllowNetwork {
+    /// In CIDR notation, without host bits.
+    pub network: String,
+    /// Whether it is allowed from now on.
+    pub is_allowed: bool,
+}
+
+impl Applied for AllowNetwork {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let (network, allowed) = (&self.network, &mut state.notifications.allowed_networks);
+        if self.is_allowed {
+            if allowed.len() >= MOST_NETWORKS && !allowed.contains(network) {
+                let message = format!("{MOST_NETWORKS} networks are allowed already");
+                return Err(Refusal::refused(message).hint("replace several by a wider one"));
+            }
+            allowed.insert(network.clone());
+        } else if !allowed.remove(network) {
+            let message = format!("{network} is not in the list of allowed networks");
+            return Err(Refusal::new(RefusalKind::NotFound, message)
+                .hint("see the list with: platform notifications settings"));
+        }
+        settings_changed(state)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.network.clone()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("is_allowed", &self.is_allowed)
+    }
+}
+
+/// Fix the content and key of a channel's next message, before the first try to deliver it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ComposeMessage {
+    /// Id of the channel.
+    pub channel: u64,
+}
+
+impl Applied for ComposeMessage {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let (index, now_us) = (state.index, state.time_us);
+        let Some(channel) = state.notifications.channel_mut(self.channel) else {
+            return Ok(Vec::new());
+        };
+        // The log index alone would repeat in another cluster, and after a backup is restored.
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(format!("{index} {now_us} ").as_bytes());
+        let hash = hasher.update(&channel.target.sealed).finalize().to_hex();
+        match channel
+            .queue
+            .compose(format!("msg_{}", &hash[..32]), now_us)
+        {
+            true => changed(),
+            false => Ok(Vec::new()),
+        }
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("channel-{}", self.channel)
+    }
+
+    fn record(&self, state: &State) -> Record {
+        Record::default().with("channel", &channel_name(state, self.channel))
+    }
+}
+
+/// Record how a try to deliver a message has ended.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteDelivery {
+    /// Id of the channel.
+    pub channel: u64,
+    /// Key of the message.
+    pub key: String,
+    /// Absent: the receiver has accepted it.
+    pub error: Option<String>,
+}
+
+impl Applied for NoteDelivery {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let now_us = state.time_us;
+        let channel = state.notifications.channel_mut(self.channel);
+        let queue = channel.map(|channel| &mut channel.queue).filter(|queue| {
+            let sending = queue.sending.as_ref();
+            sending.is_some_and(|message| message.key == self.key)
+        });
+        let Some(queue) = queue else {
+            return Ok(Vec::new());
+        };
+        let since_us = queue.failure.as_ref().map_or(now_us, |one| one.since_us);
+        let error = self.error.clone();
+        queue.failure = error.map(|error| DeliveryFailure { since_us, error });
+        if self.error.is_none() {
+            queue.sending = None;
+            queue.delivered_us = Some(now_us);
+        }
+        changed()
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("channel-{}", self.channel)
+    }
+
+    fn record(&self, state: &State) -> Record {
+        Record::default()
+            .with("channel", &channel_name(state, self.channel))
+            .with("key", &self.key)
+            .with("error", &self.error)
+    }
+}

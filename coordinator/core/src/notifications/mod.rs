@@ -1,0 +1,7 @@
+//! Notification channels and their queues.
+
+pub(crate) mod commands;
+mod rules;
+mod types;
+
+pub use types::*;

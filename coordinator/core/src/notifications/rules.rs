@@ -1,0 +1,249 @@
+//! Which channels get which news.
+//!
+//! Notices are queued in the log entry that causes them, so no crash can come between an event and its notice. A user's
+//! channel gets only what the API would show that user at that moment.
+
+use super::types::{Audience, ChannelOwner, Notice, Notifications, Topic, cut_to};
+use crate::audit;
+use crate::budgets::{BudgetScope, validation};
+use crate::runs::{Run, RunOutcome, RunPhase};
+use crate::state::{Event, State};
+use coordinator_admission::policy::Role;
+use coordinator_admission::quotas::tenant_and_above;
+use platform_spec::{ArrayId, ModelName, NodeName, TenantName, utc_text};
+use std::collections::BTreeMap;
+
+/// How much of a reason that a user or a node has written goes into a notice.
+const LONGEST_REASON_BYTES: usize = 500;
+
+/// Decides by a channel's owner whether it gets a notice.
+type Receives<'a> = &'a dyn Fn(&State, &ChannelOwner) -> bool;
+
+impl State {
+    /// Channels and their settings.
+    pub fn notifications(&self) -> &Notifications {
+        &self.notifications
+    }
+
+    /// The highest role of a channel's owner. `None`: they have no access any more.
+    pub fn role_of_owner(&self, owner: &ChannelOwner, now_us: u64) -> Option<Role> {
+        match owner {
+            ChannelOwner::User(user, tenant) => self.role_of(user, tenant, now_us),
+            ChannelOwner::PlatformTeam => Some(Role::PlatformAdmin),
+        }
+    }
+
+    fn has_role(&self, owner: &ChannelOwner, needed: Role) -> bool {
+        self.role_of_owner(owner, self.time_us) >= Some(needed)
+    }
+
+    /// Whether an owner has at least this role for what belongs to a tenant.
+    fn has_role_in(&self, owner: &ChannelOwner, needed: Role, tenant: &TenantName) -> bool {
+        let needed = match owner {
+            ChannelOwner::User(_, own) if own == tenant => needed,
+            ChannelOwner::User(_, own) if self.lies_in(tenant, own) => Role::TenantAdmin,
+            _ => Role::PlatformAdmin,
+        };
+        self.has_role(owner, needed)
+    }
+
+    pub(crate) fn lies_in(&self, tenant: &TenantName, above: &TenantName) -> bool {
+        tenant_and_above(&self.tenants, tenant).any(|one| one.name == *above)
+    }
+
+    fn is_subscribed(&self, topic: Topic) -> bool {
+        let mut channels = self.notifications.channels.iter();
+        channels.any(|channel| channel.topics.contains(&topic))
+    }
+
+    fn queue_notice(&mut self, notice: &Notice, receives: Receives<'_>) {
+        for position in 0..self.notifications.channels.len() {
+            let channel = &self.notifications.channels[position];
+            if channel.topics.contains(&notice.topic) && receives(self, &channel.key.owner) {
+                let queue = &mut self.notifications.channels[position].queue;
+                queue.push(notice.clone());
+            }
+        }
+    }
+
+    pub(super) fn notify_audience(&mut self, audience: &Audience, notice: &Notice) {
+        self.queue_notice(notice, &|state, owner| match (audience, owner) {
+            (Audience::PlatformTeam, _) => state.has_role(owner, Role::PlatformAdmin),
+            (_, ChannelOwner::PlatformTeam) => false,
+            (Audience::UserIn(user, tenant), ChannelOwner::User(name, own)) => {
+                (user, tenant) == (name, own) && state.has_role(owner, Role::Viewer)
+            }
+        });
+    }
+
+    /// Queues a notice for each run that has ended, and one for a whole array when its last element has.
+    pub(crate) fn notify_of_ends(&mut self, events: &[Event]) {
+        if self.notifications.channels.is_empty() {
+            return;
+        }
+        let mut arrays = Vec::new();
+        for event in events {
+            let run = match event {
+                Event::RunEnded { run } => self.runs.get(run),
+                Event::ArrayChanged { array } => self.runs.get(&array.first_run()),
+                _ => None,
+            };
+            let Some(run) = run.filter(|run| !self.is_part_of_something(run)) else {
+                continue;
+            };
+            let notice = match &run.element {
+                Some(element) if arrays.contains(&element.array) => None,
+                Some(element) => {
+                    arrays.push(element.array);
+                    self.end_of_array(element.array, &run.spec.name)
+                }
+                None => self.end_of_run(run),
+            };
+            let Some(notice) = notice else {
+                continue;
+            };
+            let submitter = ChannelOwner::User(run.user.clone(), run.users_tenant().clone());
+            let tenant = run.tenant.clone();
+            self.queue_notice(&notice, &|state, owner| {
+                (*owner == submitter || *owner == ChannelOwner::PlatformTeam)
+                    && state.has_role_in(owner, Role::Viewer, &tenant)
+            });
+        }
+    }
+
+    /// Whether the platform has started this run for a deployment, a pipeline or the data check of a schedule.
+    fn is_part_of_something(&self, run: &Run) -> bool {
+        let schedules = self.schedules.get(&run.tenant).into_iter();
+        let mut schedules = schedules.flat_map(BTreeMap::values);
+        run.spec.serving.is_some()
+            || self.pipelines.steps.contains_key(&run.id)
+            || schedules.any(|schedule| schedule.check.run == Some(run.id))
+    }
+
+    fn end_of_run(&self, run: &Run) -> Option<Notice> {
+        let RunPhase::Ended { outcome, .. } = &run.phase else {
+            return None;
+        };
+        let (how, why) = match outcome {
+            RunOutcome::Succeeded => ("succeeded", None),
+            RunOutcome::Failed => {
+                let end = run.last_attempt().and_then(|last| last.end.as_ref());
+                ("failed", end.map(|end| end.words()))
+            }
+            RunOutcome::Cancelled => {
+                let why = run.cancelled.as_ref().map(|one| match &one.reason {
+                    Some(reason) => format!("by {}: {reason}", one.by),
+                    None => format!("by {}", one.by),
+                });
+                ("was cancelled", why)
+            }
+        };
+        let (id, name) = (run.id.to_string(), &run.spec.name);
+        let why = why.map(|why| cut_to(&why, LONGEST_REASON_BYTES) + "\n");
+        let (title, why) = (format!("{id} {how}: {name}"), why.unwrap_or_default());
+        let text = format!("{why}Details: platform runs show {id}");
+        Some(Notice::new(
+            self.time_us,
+            Topic::RunEnded,
+            &id,
+            &title,
+            &text,
+        ))
+    }
+
+    fn end_of_array(&self, array: ArrayId, name: &str) -> Option<Notice> {
+        let line = self.array_line(array).filter(|line| line.is_over())?;
+        let (id, title) = (array.to_string(), format!("{array} has ended: {name}"));
+        let text = format!(
+            "{} succeeded, {} failed, {} cancelled\nDetails: platform runs list --array {id}",
+            line.succeeded(),
+            line.failed(),
+            line.cancelled()
+        );
+        Some(Notice::new(
+            self.time_us,
+            Topic::RunEnded,
+            &id,
+            &title,
+            &text,
+        ))
+    }
+
+    /// Tells whoever may read a budget that it has passed its warning level or its amount.
+    pub(crate) fn notify_of_budget(&mut self, name: &str, at_us: u64) {
+        let account = self.budget(name).ok();
+        let Some(account) = account.filter(|_| self.is_subscribed(Topic::Budget)) else {
+            return;
+        };
+        let (budget, meter) = (&account.budget, &account.meter);
+        let standing = match (meter.reached, budget.stop) {
+            (false, _) => "is near its end",
+            (true, false) => "is spent",
+            (true, true) => "is spent, and stops new runs",
+        };
+        let scope = budget.scope.clone();
+        let title = format!("budget {name} of {scope} {standing}");
+        let spent = validation::spent_words(budget, meter, at_us, &self.policy);
+        let text = format!("{spent}\nDetails: platform budgets show {name}");
+        let notice = Notice::new(at_us, Topic::Budget, name, &title, &text);
+        self.queue_notice(&notice, &|state, owner| match (&scope, owner) {
+            (BudgetScope::Tenant(tenant), ChannelOwner::User(_, own))
+                if !state.lies_in(own, tenant) =>
+            {
+                state.has_role_in(owner, Role::Viewer, tenant)
+            }
+            _ => state.has_role(owner, Role::Viewer),
+        });
+    }
+
+    /// Tells whoever may approve a release that it waits for them.
+    pub(crate) fn notify_of_approval(&mut self, model: &ModelName, version: u64) {
+        let Some(deployment) = self.deployments.get(model) else {
+            return;
+        };
+        let release = deployment.releases.get(&version);
+        let Some((release, approval)) = release.and_then(|one| Some((one, one.approval.as_ref()?)))
+        else {
+            return;
+        };
+        let (tenant, subject) = (deployment.tenant.clone(), audit::release(model, version));
+        let askers_tenant = release.home(&tenant).unwrap_or_else(|| tenant.clone());
+        let asker = ChannelOwner::User(release.by.clone(), askers_tenant);
+        let title = format!("{} asks for approval of {model} v{version}", release.by);
+        let text = format!(
+            "{}\nDecide before {}: platform approvals show {subject}",
+            approval.needed_for.join("\n"),
+            utc_text(approval.expires_us)
+        );
+        let notice = Notice::new(self.time_us, Topic::Approval, &subject, &title, &text);
+        self.queue_notice(&notice, &|state, owner| {
+            *owner != asker && state.has_role_in(owner, Role::TenantAdmin, &tenant)
+        });
+    }
+
+    /// Tells whoever may see a deployment that its model drifts or has lost accuracy.
+    pub(crate) fn notify_of_drift(&mut self, model: &ModelName, cause: &str) {
+        let Some(tenant) = self.deployments.get(model).map(|one| one.tenant.clone()) else {
+            return;
+        };
+        let text = format!("Details: platform deployments drift {model}");
+        let notice = Notice::new(self.time_us, Topic::Drift, model.as_str(), cause, &text);
+        self.queue_notice(&notice, &|state, owner| {
+            state.has_role_in(owner, Role::Viewer, &tenant)
+        });
+    }
+
+    /// Tells of a node that `is` ill or lost. Every user may see nodes.
+    pub(crate) fn notify_of_node(&mut self, node: &NodeName, is: &str, why: &str) {
+        if !self.is_subscribed(Topic::Node) {
+            return;
+        }
+        let (title, why) = (
+            format!("node {node} {is}"),
+            cut_to(why, LONGEST_REASON_BYTES),
+        );
+        let text = format!("{why}\nDetails: platform nodes show {node}");
+        let notice = Notice::new(self.time_us, Topic::Node, node.as_str(), &title, &text);
+        self.queue_notice(&notice, &|state, owner| state.has_role(owner, Role::Viewer));
+    }
+}

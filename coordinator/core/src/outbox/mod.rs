@@ -1,0 +1,4 @@
+//! Records that wait for export to the database.
+
+pub(crate) mod commands;
+mod rules;

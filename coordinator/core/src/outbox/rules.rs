@@ -1,0 +1,73 @@
+//! The outbox: audit entries and ledger rows leave the state in order, each once.
+
+use crate::state::{Event, State};
+use platform_spec::{AUDIT_RECORDS_LEVEL, AuditEntry, OutboxBody, OutboxRecord};
+
+impl State {
+    /// Whether audit entries hold a [`Record`](super::commands::Record), and not the text of earlier releases.
+    pub(crate) fn audits_records(&self) -> bool {
+        self.rules >= AUDIT_RECORDS_LEVEL
+    }
+
+    /// One more entry of the chain.
+    pub(crate) fn push_audit(
+        &mut self,
+        actor: &str,
+        action: &str,
+        subject: String,
+        detail: String,
+    ) {
+        self.audit_sequence += 1;
+        let mut audit = AuditEntry {
+            sequence: self.audit_sequence,
+            at_us: self.time_us,
+            actor: actor.to_owned(),
+            action: action.to_owned(),
+            subject,
+            detail,
+            previous: std::mem::take(&mut self.audit_head),
+            hash: String::new(),
+        };
+        audit.hash = audit.expected_hash();
+        self.audit_head = audit.hash.clone();
+        self.push_outbox(OutboxBody::Audit(audit));
+    }
+
+    pub(crate) fn push_outbox(&mut self, body: OutboxBody) {
+        self.outbox_sequence += 1;
+        self.outbox.push_back(OutboxRecord {
+            sequence: self.outbox_sequence,
+            at_us: self.time_us,
+            body,
+        });
+    }
+
+    /// The newest audit entry that the books have once they hold every record up to `through`: its
+    /// sequence and its hash. Those after it are in the outbox.
+    pub fn audit_head_through(&self, through: u64) -> (u64, &str) {
+        let first_after = self.outbox.iter().find_map(|record| match &record.body {
+            OutboxBody::Audit(entry) if record.sequence > through => Some(entry),
+            _ => None,
+        });
+        first_after.map_or((self.audit_sequence, &self.audit_head), |entry| {
+            (entry.sequence - 1, &entry.previous)
+        })
+    }
+
+    /// What changes nothing: it goes to the books and leaves no trace here.
+    pub(super) fn keep(&mut self, bodies: impl Iterator<Item = OutboxBody>) -> Vec<Event> {
+        bodies.for_each(|body| self.push_outbox(body));
+        Vec::new()
+    }
+
+    pub(super) fn acknowledge_outbox(&mut self, through: u64) -> Vec<Event> {
+        while self
+            .outbox
+            .front()
+            .is_some_and(|record| record.sequence <= through)
+        {
+            self.outbox.pop_front();
+        }
+        vec![Event::OutboxAcknowledged { through }]
+    }
+}

@@ -1,0 +1,307 @@
+//! Changes of the list of engineers, and notes for the adoption report.
+//!
+//! The audit names users only. Full names and addresses stay out of it, so that a person can be forgotten.
+
+use super::types::{AdoptionNote, Person, PersonDetails, Roster, Stay};
+use crate::audit::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::{Refusal, RefusalKind, ensure};
+use platform_spec::{PEOPLE_LEVEL, UserName};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// People in the directory, with those who have left.
+const MOST_PEOPLE: usize = 10_000;
+const MOST_OS_USERS: usize = 16;
+const MOST_NOTES: usize = 10_000;
+/// Largest count of one note.
+const MOST_NOTED: u32 = 100_000;
+/// Longest name, address, team or text of a note, in characters.
+const LONGEST_TEXT: usize = 200;
+
+impl State {
+    /// The list of engineers, and the notes for the adoption report.
+    pub fn roster(&self) -> &Roster {
+        &self.roster
+    }
+}
+
+fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
+    ensure(
+        text.chars().count() <= LONGEST_TEXT && !text.contains(char::is_control),
+        || {
+            Refusal::invalid(format!("{what} is too long or has control characters"))
+                .allowed(format!("one line of at most {LONGEST_TEXT} characters"))
+        },
+    )
+}
+
+fn check_size(people: usize) -> Result<(), Refusal> {
+    ensure(people <= MOST_PEOPLE, || {
+        Refusal::refused(format!("the directory would have {people} people"))
+            .allowed(format!("at most {MOST_PEOPLE}, with those who have left"))
+            .hint("import engineers only; erase a former one with: platform people remove USER --forget")
+    })
+}
+
+/// One row of an import.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ListedPerson {
+    /// User name on the platform.
+    pub user: UserName,
+    /// Name, address, team and operating-system users.
+    pub details: PersonDetails,
+    /// From when until when the person is there.
+    pub stay: Stay,
+}
+
+impl ListedPerson {
+    fn check(&self) -> Result<(), Refusal> {
+        let Self {
+            user,
+            details,
+            stay,
+        } = self;
+        let texts = [&details.name, &details.email, &details.team];
+        for text in texts.into_iter().flatten().chain(&details.os_users) {
+            check_text(&format!("a field of {user}"), text)?;
+        }
+        ensure(details.os_users.len() <= MOST_OS_USERS, || {
+            let count = details.os_users.len();
+            Refusal::invalid(format!("{user} has {count} operating-system users"))
+                .allowed(format!("at most {MOST_OS_USERS}"))
+        })?;
+        ensure(stay.since_us < stay.end_us(), || {
+            Refusal::invalid(format!("{user} leaves before joining"))
+        })
+    }
+}
+
+/// Add engineers to the directory, or update them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ImportPeople {
+    /// The rows.
+    pub people: Vec<ListedPerson>,
+    /// Whether everybody who is not among them leaves.
+    pub replace: bool,
+}
+
+/// What an import does.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct ImportPlan {
+    /// The directory's people afterwards.
+    pub people: BTreeMap<UserName, Person>,
+    /// Whether it is the first import, whose dates count for the past too.
+    pub is_first: bool,
+    /// Who is new, or back.
+    pub added: Vec<UserName>,
+    /// Whose details or dates change.
+    pub changed: Vec<UserName>,
+    /// Who stops counting.
+    pub left: Vec<UserName>,
+}
+
+impl ImportPeople {
+    /// What the import would do at `now_us`, or why it is refused.
+    pub fn plan(&self, state: &State, now_us: u64) -> Result<ImportPlan, Refusal> {
+        self.check()?;
+        let known = &state.roster.people;
+        let is_first = known.values().all(|person| person.stays.is_empty());
+        let from_us = if is_first { 0 } else { now_us };
+        let mut plan = ImportPlan {
+            people: known.clone(),
+            is_first,
+            ..ImportPlan::default()
+        };
+        if self.replace {
+            for person in plan.people.values_mut() {
+                person.stay_from(now_us, None);
+            }
+        }
+        for listed in &self.people {
+            let entry = plan.people.entry(listed.user.clone());
+            let person = entry.or_insert_with(|| Person::new(from_us));
+            person.details.clone_from(&listed.details);
+            person.stay_from(from_us, Some(listed.stay));
+        }
+        check_size(plan.people.len())?;
+        for (user, person) in &plan.people {
+            let list = match known.get(user) {
+                Some(before) if before == person => continue,
+                None => &mut plan.added,
+                Some(before) => match (before.has_left(now_us), person.has_left(now_us)) {
+                    (true, false) => &mut plan.added,
+                    (false, true) => &mut plan.left,
+                    _ => &mut plan.changed,
+                },
+            };
+            list.push(user.clone());
+        }
+        Ok(plan)
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        ensure(!self.people.is_empty(), || {
+            Refusal::invalid("the import lists nobody")
+        })?;
+        check_size(self.people.len())?;
+        let mut users = BTreeSet::new();
+        let mut owners = BTreeMap::new();
+        for listed in &self.people {
+            listed.check()?;
+            let user = &listed.user;
+            ensure(users.insert(user), || {
+                Refusal::invalid(format!("{user} is listed twice"))
+            })?;
+            for os_user in &listed.details.os_users {
+                if let Some(other) = owners.insert(os_user, user).filter(|other| *other != user) {
+                    return Err(Refusal::invalid(format!(
+                        "{other} and {user} both have the operating-system user {os_user:?}"
+                    ))
+                    .hint("leave shared accounts out: the report lists their use separately"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Applied for ImportPeople {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.roster.people = self.plan(state, state.time_us)?.people;
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        "people".to_owned()
+    }
+
+    fn record(&self, before: &State) -> Record {
+        let plan = self.plan(before, before.time_us).unwrap_or_default();
+        Record::default()
+            .with("added", &plan.added)
+            .with("changed", &plan.changed)
+            .with("left", &plan.left)
+    }
+}
+
+/// Stop counting a person as an engineer. They may be known by their sign-on account alone.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RemovePerson {
+    /// Who.
+    pub user: UserName,
+    /// Erase the entry, which takes the person out of past reports too.
+    pub forget: bool,
+}
+
+impl Applied for RemovePerson {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let now_us = state.time_us;
+        let people = &mut state.roster.people;
+        if self.forget {
+            people.remove(&self.user);
+        } else {
+            check_size(people.len() + usize::from(!people.contains_key(&self.user)))?;
+            let entry = people.entry(self.user.clone());
+            let person = entry.or_insert_with(|| Person::new(now_us));
+            person.stay_from(now_us, None);
+        }
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.user.to_string()
+    }
+
+    fn record(&self, _before: &State) -> Record {
+        Record::default().with("forget", &self.forget)
+    }
+}
+
+/// Note work or requests for help that the platform could not see.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AddNote {
+    /// The note.
+    pub note: AdoptionNote,
+}
+
+impl Applied for AddNote {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let note = &self.note;
+        check_text("the text of the note", &note.text)?;
+        ensure((1..=MOST_NOTED).contains(&note.count), || {
+            Refusal::invalid(format!("the count {} is out of range", note.count))
+                .allowed(format!("1 to {MOST_NOTED}"))
+        })?;
+        let roster = &mut state.roster;
+        ensure(roster.notes.len() < MOST_NOTES, || {
+            Refusal::refused(format!("there are {MOST_NOTES} notes already"))
+                .hint("remove old ones with: platform adoption note remove NUMBER")
+        })?;
+        roster.last_note += 1;
+        let number = roster.last_note;
+        roster.notes.insert(number, note.clone());
+        Ok(vec![Event::NoteAdded { number }])
+    }
+
+    fn subject(&self, events: &[Event]) -> String {
+        match events.first() {
+            Some(Event::NoteAdded { number }) => format!("note-{number}"),
+            _ => String::new(),
+        }
+    }
+
+    fn record(&self, _before: &State) -> Record {
+        Record::default().with("note", &self.note)
+    }
+}
+
+/// Remove a note.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RemoveNote {
+    /// Its number.
+    pub number: u64,
+}
+
+impl RemoveNote {
+    /// The note that would be removed.
+    pub fn note<'a>(&self, state: &'a State) -> Result<&'a AdoptionNote, Refusal> {
+        state.roster.notes.get(&self.number).ok_or_else(|| {
+            let message = format!("note {} does not exist", self.number);
+            Refusal::new(RefusalKind::NotFound, message)
+                .hint("see the notes with: platform adoption note list")
+        })
+    }
+}
+
+impl Applied for RemoveNote {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        self.note(state)?;
+        state.roster.notes.remove(&self.number);
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("note-{}", self.number)
+    }
+
+    fn record(&self, before: &State) -> Record {
+        Record::default().with("note", &before.roster.notes.get(&self.number))
+    }
+}

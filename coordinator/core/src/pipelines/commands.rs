@@ -1,0 +1,291 @@
+//! What the run of a pipeline asks for.
+
+use super::types::{ModelDecision, PIPELINE_TAG, STEP_TAG, Step, full_key};
+use crate::audit::{Record, release};
+use crate::deployments::{Release, ReleasePhase};
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{Refusal, ensure};
+use platform_spec::{
+    DataSource, INTEGRITY_LEVEL, LaunchOptions, ModelName, PIPELINES_LEVEL, PoolName, RunId,
+    StepOptions, check_function_name,
+};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Steps of one pipeline. Each stays in the replicated state, as every run does.
+const MOST_STEPS: usize = 100_000;
+/// Data sources that a step may name.
+const MOST_SOURCES: usize = 100;
+/// Longest address, hash or reason, in bytes.
+const LONGEST_TEXT: usize = 1_024;
+/// Models that one pipeline may deploy.
+const MOST_DECISIONS: usize = 1_000;
+
+/// Give a pipeline the run of a step: one that has computed the same, or else a new one.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SubmitStep {
+    /// The pipeline's own run.
+    pub pipeline: RunId,
+    /// Name of the pipeline, for a run that was not submitted as one.
+    pub pipeline_name: String,
+    /// Name of the step's function.
+    pub function: String,
+    /// Name of the step's run.
+    pub name: String,
+    /// Hash of code, inputs and packages.
+    pub key: String,
+    /// Hash of the code alone.
+    pub code: String,
+    /// Only a run with a higher id is used again.
+    pub newer_than: Option<RunId>,
+    /// Why the client reuses a run, or why not. Absent: it checks no candidates, and gets the newest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_reason: Option<String>,
+    /// With `cache_reason`: the only run of another pipeline that the client accepts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reuse: Option<RunId>,
+    /// Program and arguments.
+    pub command: Vec<String>,
+    /// List of the input files.
+    pub files_sha256: Option<String>,
+    /// Steps whose results are among the inputs.
+    pub needs: Vec<RunId>,
+    /// Data among the inputs.
+    pub data: Vec<DataSource>,
+    /// Resources.
+    pub options: Box<StepOptions>,
+}
+
+impl SubmitStep {
+    fn check(&self, state: &State) -> Result<(), Refusal> {
+        for name in [&self.pipeline_name, &self.function] {
+            check_function_name(name)
+                .map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+        }
+        let data = self.data.iter();
+        let data = data.flat_map(|one| std::iter::once(&one.address).chain(&one.fingerprint));
+        let mut texts = data.chain([&self.code]).chain(&self.cache_reason);
+        let is_short = texts.all(|text| text.len() <= LONGEST_TEXT);
+        ensure(is_short && self.data.len() <= MOST_SOURCES, || {
+            Refusal::invalid("the step names too much data").allowed(format!(
+                "{MOST_SOURCES} sources, with addresses and hashes of up to {LONGEST_TEXT} bytes"
+            ))
+        })?;
+        let pipeline = state.pipelines.runs.get(&self.pipeline);
+        ensure(
+            pipeline.is_none_or(|one| one.steps.len() < MOST_STEPS),
+            || {
+                Refusal::refused(format!("{} has {MOST_STEPS} steps", self.pipeline))
+                    .allowed(format!("at most {MOST_STEPS}"))
+                    .hint("let each step do more")
+            },
+        )?;
+        let is_own = |run: &&RunId| pipeline.is_some_and(|one| one.steps.contains_key(run));
+        match self.needs.iter().find(|run| !is_own(run)) {
+            Some(run) => Err(Refusal::invalid(format!(
+                "{run} is no step of {}",
+                self.pipeline
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn spec(&self, of_pipeline: &WorkloadSpec) -> Result<WorkloadSpec, Refusal> {
+        let options = (*self.options).clone();
+        let mut spec = WorkloadSpec {
+            name: self.name.clone(),
+            command: self.command.clone(),
+            files_sha256: self.files_sha256.clone(),
+            gpus: options
+                .gpus
+                .or(options.gpu_share_milli.is_none().then_some(0)),
+            gpu_share_milli: options.gpu_share_milli,
+            gpu_memory_mib: options.gpu_memory_mib,
+            gpu_model: options.gpu_model,
+            cpu_milli: options.cpu_milli,
+            memory_mib: options.memory_mib,
+            time_limit_ms: options.time_limit_ms,
+            retries: options.retries,
+            launch: LaunchOptions {
+                shm_size_mib: options.shm_size_mib,
+                ..LaunchOptions::default()
+            },
+            ..of_pipeline.companion()
+        };
+        if let Some(pool) = &options.pool {
+            let pool = PoolName::new(pool)
+                .map_err(|wrong| Refusal::invalid(wrong.to_string()).allowed(wrong.allowed))?;
+            spec = spec.in_pool(&pool);
+        }
+        if let Some(path) = options.requirements_path {
+            spec.requirements_path = Some(path).filter(|path| !path.is_empty());
+        }
+        spec.image = options.image.or(spec.image);
+        spec.tags
+            .entry(PIPELINE_TAG.to_owned())
+            .or_insert_with(|| self.pipeline_name.clone());
+        spec.tags.insert(STEP_TAG.to_owned(), self.function.clone());
+        spec.tags.extend(options.tags);
+        Ok(spec)
+    }
+}
+
+impl Applied for SubmitStep {
+    fn feature_level(&self) -> u32 {
+        match self.cache_reason {
+            Some(_) => INTEGRITY_LEVEL,
+            None => PIPELINES_LEVEL,
+        }
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        self.check(state)?;
+        let own = state.driving(self.pipeline)?;
+        let (tenant, user, home) = (own.tenant.clone(), own.user.clone(), own.home.clone());
+        let spec = self.spec(&own.spec)?;
+        let key = full_key(&self.key, self.options.image.as_deref(), &own.spec);
+        let accepts = |run: &RunId| self.cache_reason.is_none() || self.reuse == Some(*run);
+        let mut events = Vec::new();
+        let run = match state.computed(self.pipeline, &tenant, &key, self.newer_than, accepts) {
+            Some(run) => run,
+            None => {
+                // Without a role: the priority is the pipeline's, which has been admitted.
+                let admitted = state.admit(&tenant, None, spec)?;
+                let run = state.new_run(Arc::new(admitted.spec), &tenant, &user, None);
+                state.note_home(run, home);
+                state.queue(run);
+                let step = Step {
+                    pipeline: self.pipeline,
+                    key,
+                    function: self.function.clone(),
+                    code: self.code.clone(),
+                    data: self.data.clone(),
+                };
+                state.pipelines.add_step(run, step);
+                events.push(Event::RunQueued {
+                    run,
+                    again: false,
+                    warnings: admitted.warnings,
+                });
+                run
+            }
+        };
+        let pipeline = state.pipelines.begin(self.pipeline, &self.pipeline_name);
+        let is_new = pipeline.take_step(run, &self.needs, self.cache_reason.clone());
+        events.push(Event::StepTaken { run, is_new });
+        Ok(events)
+    }
+
+    fn subject(&self, events: &[Event]) -> String {
+        let run = events.iter().find_map(|event| match event {
+            Event::StepTaken { run, .. } => Some(run.to_string()),
+            _ => None,
+        });
+        run.unwrap_or_default()
+    }
+
+    fn record(&self, state: &State) -> Record {
+        let source = state.runs.get(&self.pipeline);
+        let needs: Vec<String> = self.needs.iter().map(ToString::to_string).collect();
+        Record::default()
+            .with("pipeline", &self.pipeline.to_string())
+            .with("function", &self.function)
+            .with("code", &self.code)
+            .with("source", &source.map(|run| &run.spec.source_sha256))
+            .with("data", &self.data)
+            .with("image", &self.options.image)
+            .with("gpus", &self.options.gpus)
+            .with_list("needs", needs)
+    }
+}
+
+/// Record how the deployment of a model by a pipeline has ended.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DecideModel {
+    /// The pipeline's own run.
+    pub pipeline: RunId,
+    /// Name of the pipeline, for a run that was not submitted as one.
+    pub pipeline_name: String,
+    /// Model.
+    pub model: ModelName,
+    /// Its version.
+    pub version: u64,
+    /// Why the deployment was refused, if it was.
+    pub refusal: Option<String>,
+}
+
+impl DecideModel {
+    /// The outcome is read from the release, so that no client can claim that a model is served.
+    fn decision(&self, state: &State) -> ModelDecision {
+        let tenant = state.runs.get(&self.pipeline).map(|run| &run.tenant);
+        let deployment = state.deployments.get(&self.model);
+        let deployment = deployment.filter(|one| Some(&one.tenant) == tenant);
+        let release = deployment.and_then(|one| one.releases.get(&self.version));
+        let outcome = match release.map(|release| release.phase) {
+            Some(ReleasePhase::Serving) => "production",
+            Some(ReleasePhase::Staged) if self.refusal.is_none() => "staging",
+            Some(ReleasePhase::AwaitingApproval) => "awaiting-approval",
+            _ => "kept",
+        };
+        let of_release = |release: &Release| {
+            let failure = release.failure.clone();
+            failure.unwrap_or_else(|| format!("its release is {}", release.phase.as_str()))
+        };
+        let reason = self.refusal.clone().or_else(|| release.map(of_release));
+        ModelDecision {
+            model: self.model.clone(),
+            version: self.version,
+            outcome: outcome.to_owned(),
+            reason: reason.filter(|_| outcome == "kept"),
+        }
+    }
+}
+
+impl Applied for DecideModel {
+    fn feature_level(&self) -> u32 {
+        PIPELINES_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.driving(self.pipeline)?;
+        check_function_name(&self.pipeline_name)
+            .map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+        let known = state.pipelines.runs.get(&self.pipeline);
+        let has_room = known.is_none_or(|one| one.decisions.len() < MOST_DECISIONS);
+        let is_short = self
+            .refusal
+            .as_ref()
+            .is_none_or(|text| text.len() <= LONGEST_TEXT);
+        ensure(has_room && is_short, || {
+            Refusal::invalid("the decision cannot be kept").allowed(format!(
+                "{MOST_DECISIONS} decisions for each pipeline, with reasons of up to {LONGEST_TEXT} bytes"
+            ))
+        })?;
+        let decision = self.decision(state);
+        let decisions = &mut state
+            .pipelines
+            .begin(self.pipeline, &self.pipeline_name)
+            .decisions;
+        if decisions.contains(&decision) {
+            return Ok(Vec::new());
+        }
+        decisions.retain(|one| (&one.model, one.version) != (&self.model, self.version));
+        decisions.push(decision);
+        Ok(vec![Event::ModelDecided {
+            pipeline: self.pipeline,
+        }])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        release(&self.model, self.version)
+    }
+
+    fn record(&self, state: &State) -> Record {
+        let decision = self.decision(state);
+        Record::default()
+            .with("pipeline", &self.pipeline.to_string())
+            .with("outcome", &decision.outcome)
+            .with("reason", &decision.reason)
+    }
+}

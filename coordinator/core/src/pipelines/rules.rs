@@ -1,0 +1,123 @@
+//! Pipelines and their steps: which run answers a request for a step, and what ends with a pipeline.
+//!
+//! The tenant's runs with the key of a step are its cache candidates. The pipeline's run checks what they have read, and
+//! names the one to reuse. A pipeline always gets a run that it has used before, so that it continues after a crash.
+
+use super::types::{Pipelines, full_key, gives_result};
+use crate::runs::{Run, RunPhase};
+use crate::state::{Event, State};
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::{LEADER, RunId, TenantName};
+use std::collections::BTreeSet;
+
+impl State {
+    /// Pipelines and their steps.
+    pub fn pipelines(&self) -> &Pipelines {
+        &self.pipelines
+    }
+
+    /// A run that may ask for steps: it runs, and nobody has cancelled it.
+    pub(super) fn driving(&self, id: RunId) -> Result<&Run, Refusal> {
+        let run = self.runs.get(&id);
+        let run = run.filter(|run| run.phase == RunPhase::Active && run.cancelled.is_none());
+        run.ok_or_else(|| {
+            Refusal::new(RefusalKind::Conflict, format!("{id} does not run any more"))
+        })
+    }
+
+    /// The tenant's runs with a full key that have succeeded or still may, newest first.
+    fn runs_with_key<'a>(
+        &'a self,
+        tenant: &'a TenantName,
+        key: &str,
+    ) -> impl Iterator<Item = RunId> + Clone + use<'a> {
+        let runs = self.pipelines.by_key.get(key).into_iter().flatten().rev();
+        runs.filter_map(|id| self.runs.get(id))
+            .filter(move |run| run.tenant == *tenant && gives_result(run))
+            .map(|run| run.id)
+    }
+
+    /// The runs that a pipeline may reuse for a step with the client's `key` and its own `image`, newest first.
+    pub fn cache_candidates<'a>(
+        &'a self,
+        pipeline: &'a Run,
+        key: &str,
+        image: Option<&str>,
+    ) -> impl Iterator<Item = RunId> + use<'a> {
+        self.runs_with_key(&pipeline.tenant, &full_key(key, image, &pipeline.spec))
+    }
+
+    /// The run for a full key: the one that the pipeline has used before, else the newest that it accepts.
+    pub(super) fn computed(
+        &self,
+        pipeline: RunId,
+        tenant: &TenantName,
+        key: &str,
+        newer_than: Option<RunId>,
+        accepts: impl Fn(&RunId) -> bool,
+    ) -> Option<RunId> {
+        let mut usable = self
+            .runs_with_key(tenant, key)
+            .take_while(|id| Some(*id) > newer_than);
+        let own = self.pipelines.runs.get(&pipeline);
+        let is_own = |id: &RunId| own.is_some_and(|own| own.steps.contains_key(id));
+        usable.clone().find(is_own).or_else(|| usable.find(accepts))
+    }
+
+    /// Cancels the steps of pipelines that have ended, and tells schedules of ended runs.
+    pub(crate) fn follow_pipelines(&mut self, events: &mut Vec<Event>) {
+        if self.pipelines.is_empty() && self.schedules.is_empty() {
+            return;
+        }
+        // Cancelled steps add events of their own.
+        let mut next = 0;
+        while let Some(event) = events.get(next) {
+            next += 1;
+            if let Event::RunEnded { run } = *event {
+                self.tell_schedules_of_end(run);
+                events.extend(self.cancel_steps(run));
+            }
+        }
+    }
+
+    fn cancel_steps(&mut self, ended: RunId) -> Vec<Event> {
+        let Some(pipeline) = self.pipelines.runs.get(&ended) else {
+            return Vec::new();
+        };
+        let live = pipeline.steps.keys().filter(|run| self.live.contains(run));
+        let mut abandoned: Vec<RunId> = live.copied().collect();
+        if !abandoned.is_empty() {
+            for other in self
+                .live
+                .iter()
+                .filter_map(|id| self.pipelines.runs.get(id))
+            {
+                abandoned.retain(|run| !other.steps.contains_key(run));
+            }
+        }
+        let reason = format!("its pipeline {ended} has ended");
+        let cancel = |run| self.cancel(run, LEADER, Some(reason.clone()));
+        abandoned.into_iter().flat_map(cancel).flatten().collect()
+    }
+
+    /// I6: every live step has a live pipeline that waits for it, or has been told to stop.
+    pub(crate) fn steps_end_with_their_pipelines(&self, fresh: &Self) -> Vec<String> {
+        let pipelines = self
+            .live
+            .iter()
+            .filter_map(|id| self.pipelines.runs.get(id));
+        let wanted: BTreeSet<&RunId> = pipelines.flat_map(|one| one.steps.keys()).collect();
+        let steps = self
+            .live
+            .iter()
+            .filter(|id| self.pipelines.steps.contains_key(id));
+        let steps = steps.filter(|id| !wanted.contains(id) && gives_result(&self.runs[*id]));
+        let mut wrong: Vec<String> = steps
+            .map(|id| format!("{id} outlives its pipeline"))
+            .collect();
+        if fresh.pipelines != self.pipelines {
+            wrong.push("steps are found by other keys than after a snapshot is read".to_owned());
+        }
+        wrong
+    }
+}

@@ -1,0 +1,196 @@
+//! Which nodes hold what a run brings along: its image, as their agents say, or its packed files, as far as a run
+//! with the same was there last. They need not fetch or install again.
+//!
+//! Deliberately no promise: nodes evict what was not used for long, and the agent fetches what is missing.
+
+use super::index::Locality;
+use crate::nodes::{Node, unknown_node};
+use crate::runs::Run;
+use crate::state::{Outcome, State};
+use coordinator_admission::Refusal;
+use coordinator_admission::workload::WorkloadSpec;
+use platform_spec::{NodeName, RunId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Names of images that a node may tell of: agents keep some twenty, and people a few more.
+pub const MOST_IMAGES: usize = 256;
+/// Of the nodes with an image so many are looked at for a run: one that all have is no reason to look at all.
+const MOST_HOLDERS: usize = 256;
+/// Of those with room.
+const MOST_NEAR: usize = 32;
+/// Of a name, with its registry, its tag and its digest.
+pub const LONGEST_IMAGE_BYTES: usize = 512;
+
+/// What has to be on a node before the run can start there: its image, else its packed files.
+fn content(spec: &WorkloadSpec) -> Option<&str> {
+    spec.image.as_deref().or(spec.source_sha256.as_deref())
+}
+
+/// One name for all by which engines know an image: a registry and a tag that are left out mean the first registry
+/// there was, and `latest`; a digest says all that a tag does.
+fn full_name(image: &str) -> String {
+    let name = image.strip_prefix("docker.io/").unwrap_or(image);
+    let name = name.strip_prefix("library/").unwrap_or(name);
+    let (named, digest) = match name.split_once('@') {
+        Some((named, digest)) => (named, Some(digest)),
+        None => (name, None),
+    };
+    // A colon in front of a slash is a registry's port.
+    let tag = named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    match (tag, digest) {
+        (Some((repository, _)), Some(digest)) => format!("{repository}@{digest}"),
+        (None, Some(digest)) => format!("{named}@{digest}"),
+        (Some(_), None) => named.to_owned(),
+        (None, None) => format!("{named}:latest"),
+    }
+}
+
+fn full_names(images: &BTreeSet<String>) -> BTreeSet<String> {
+    images.iter().map(|image| full_name(image)).collect()
+}
+
+/// Whether a run could start there now, as far as a glance tells.
+fn has_room(node: &Node, spec: &WorkloadSpec) -> bool {
+    node.is_ready()
+        && (spec.gpu_milli() == 0 || node.devices.iter().any(|device| device.idle_milli() > 0))
+}
+
+impl State {
+    /// Nodes that hold what the run brings along, as far as is known: where it was itself first, then where a run with
+    /// the same was last, then others that say they have its image.
+    pub fn nodes_near(&self, run: &Run) -> Vec<NodeName> {
+        let spec = &run.spec;
+        let image = spec.image.as_deref().map(full_name);
+        let holders = image.and_then(|image| self.derived.locality.holders.get(&image));
+        let last = content(spec).and_then(|content| self.derived.locality.placed_last.get(content));
+        let last = last.and_then(|(_, last)| self.runs.get(last));
+        let attempts = [Some(run), last].into_iter().flatten();
+        let members = attempts.filter_map(|run| run.last_attempt());
+        let members = members.flat_map(|attempt| &attempt.members);
+        // A node that has let go of the image is told from one whose agent does not say what it has.
+        let may_hold = |name: &&NodeName| {
+            holders.is_none_or(|holders| holders.contains(*name) || !self.says_its_images(name))
+        };
+        let has_room = |name: &&NodeName| {
+            let node = self.nodes.get(*name);
+            node.is_some_and(|node| has_room(node, spec))
+        };
+        let others = holders
+            .into_iter()
+            .flatten()
+            .take(MOST_HOLDERS)
+            .filter(has_room);
+        members
+            .map(|member| &member.node)
+            .filter(may_hold)
+            .chain(others.take(MOST_NEAR))
+            .cloned()
+            .collect()
+    }
+
+    fn says_its_images(&self, name: &NodeName) -> bool {
+        let node = self.nodes.get(name);
+        node.is_some_and(|node| !node.images.is_empty())
+    }
+
+    /// Whether it is not known yet that exactly these images lie on a node.
+    pub fn images_are_news(&self, node: &NodeName, images: &BTreeSet<String>) -> bool {
+        let node = self.nodes.get(node);
+        node.is_some_and(|node| *node.images != full_names(images))
+    }
+
+    /// What an agent says of the images on its node; nobody's act, so the audit does not name it.
+    pub(crate) fn note_images(&mut self, name: &NodeName, images: &BTreeSet<String>) -> Outcome {
+        let longest = images.iter().map(String::len).max().unwrap_or(0);
+        if images.len() > MOST_IMAGES || longest > LONGEST_IMAGE_BYTES {
+            return Err(Refusal::invalid(format!(
+                "node {name} tells of {} images, the longest in {longest} bytes",
+                images.len()
+            ))
+            .allowed(format!(
+                "up to {MOST_IMAGES} of {LONGEST_IMAGE_BYTES} bytes"
+            )));
+        }
+        let Some(node) = self.nodes.get_mut(name) else {
+            return Err(unknown_node(name.as_str(), self.nodes.keys()));
+        };
+        let before = std::mem::replace(&mut node.images, Arc::new(full_names(images)));
+        let all = Arc::make_mut(&mut self.derived.locality.holders);
+        for image in &*before {
+            if let Some(holders) = all.get_mut(image) {
+                holders.remove(name);
+                if holders.is_empty() {
+                    all.remove(image);
+                }
+            }
+        }
+        self.locate_images(name);
+        Ok(Vec::new())
+    }
+
+    /// Derives all of it anew.
+    pub(crate) fn locate(&mut self) {
+        self.derived.locality = Locality::default();
+        let runs: Vec<RunId> = self.runs.keys().copied().collect();
+        for run in runs {
+            self.note_placed(run);
+        }
+        let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
+        for node in nodes {
+            self.locate_images(&node);
+        }
+    }
+
+    fn locate_images(&mut self, name: &NodeName) {
+        let images = self.nodes.get(name).map(|node| Arc::clone(&node.images));
+        let all = Arc::make_mut(&mut self.derived.locality.holders);
+        for image in images.iter().flat_map(|images| images.iter()) {
+            all.entry(image.clone()).or_default().insert(name.clone());
+        }
+    }
+
+    pub(crate) fn note_placed(&mut self, run: RunId) {
+        let Some(run) = self.runs.get(&run) else {
+            return;
+        };
+        let (Some(content), Some(attempt)) = (content(&run.spec), run.last_attempt()) else {
+            return;
+        };
+        let placed = (attempt.placed_us, run.id);
+        match self.derived.locality.placed_last.get_mut(content) {
+            Some(last) => *last = placed.max(*last),
+            None => {
+                self.derived
+                    .locality
+                    .placed_last
+                    .insert(content.into(), placed);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::full_name;
+
+    #[test]
+    fn an_image_has_one_name_however_it_is_written() {
+        let digest = format!("sha256:{}", "0".repeat(64));
+        for (name, full) in [
+            ("python", "python:latest"),
+            ("docker.io/library/python:3.12", "python:3.12"),
+            ("docker.io/team/train", "team/train:latest"),
+            (
+                "registry:5000/team/train",
+                "registry:5000/team/train:latest",
+            ),
+            ("registry:5000/team/train:2", "registry:5000/team/train:2"),
+        ] {
+            assert_eq!(full_name(name), full);
+            let (repository, _) = full.rsplit_once(':').unwrap();
+            let pinned = format!("{name}@{digest}");
+            assert_eq!(full_name(&pinned), format!("{repository}@{digest}"));
+        }
+    }
+}

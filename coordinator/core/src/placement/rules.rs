@@ -1,0 +1,410 @@
+//! Granting and releasing devices. The only place where shares are given out or come back.
+
+use super::types::{MemberPlacement, Placement};
+use crate::costs;
+use crate::nodes::fits_now;
+use crate::quotas::by_model;
+use crate::runs::{
+    Attempt, DeviceGrant, EndKind, Member, MemberEnd, MemberPhase, RunPhase, StopReason,
+};
+use crate::state::{Event, State, note_stoppable};
+use coordinator_admission::Grant;
+use coordinator_admission::quotas::Exception;
+use coordinator_admission::workload::{MemberDemand, WorkloadSpec};
+use core::net::IpAddr;
+use platform_spec::{Epoch, MemberKey, OutboxBody, PoolName, RunId, TenantName};
+use std::collections::BTreeSet;
+
+/// What a member may still add to what its run recorded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RecordingRight {
+    /// Only what it recorded until then; absent: everything.
+    pub until_us: Option<u64>,
+    /// A later attempt has begun.
+    pub is_superseded: bool,
+}
+
+impl State {
+    pub(super) fn place_all(&mut self, placements: &[Placement]) -> Vec<Event> {
+        placements
+            .iter()
+            .map(|placement| match self.place(placement) {
+                Ok(()) => Event::RunPlaced { run: placement.run },
+                Err(reason) => Event::PlacementRefused {
+                    run: placement.run,
+                    reason,
+                },
+            })
+            .collect()
+    }
+
+    pub(crate) fn place(&mut self, placement: &Placement) -> Result<(), String> {
+        let run = self
+            .runs
+            .get(&placement.run)
+            .ok_or("the run does not exist")?;
+        if run.phase != RunPhase::Queued {
+            return Err("the run does not wait".to_owned());
+        }
+        if self.is_held(run) {
+            return Err("the run is held until it is tried again".to_owned());
+        }
+        let number = run.next_attempt();
+        if placement.attempt != number {
+            return Err(format!(
+                "attempt {} is planned, and the next is {number}",
+                placement.attempt
+            ));
+        }
+        let spec = run.spec.clone();
+        let tenant = run.tenant.clone();
+        let first = spec.pool.as_ref().ok_or("the spec names no pool")?;
+        let pool = self.planned_pool(placement, &spec).unwrap_or(first).clone();
+        if placement.members.len() != spec.nodes as usize {
+            return Err(format!(
+                "{} members are planned of {}",
+                placement.members.len(),
+                spec.nodes
+            ));
+        }
+        let asked = spec.gpu_milli();
+        if let Some(refusal) = self.stopped_by(&tenant, &spec) {
+            return Err(refusal.message);
+        }
+        let borrowed_milli = self.check_quota(&tenant, &pool, &spec, asked)?;
+        let demand = self.policy.demand(&spec);
+        let discount = self.policy.discount_percent(&self.tenants, &tenant, &spec);
+        let distinct: BTreeSet<_> = placement
+            .members
+            .iter()
+            .map(|member| &member.node)
+            .collect();
+        if distinct.len() != placement.members.len() {
+            return Err("two members share a node".to_owned());
+        }
+        let mut members = Vec::with_capacity(placement.members.len());
+        for member in &placement.members {
+            members.push(self.check_member(&demand, discount, &pool, member)?);
+        }
+        let memory_mib = members.iter().map(Member::gpu_memory_mib).sum();
+        if let Some(reason) = self.over_memory_sum(&spec, memory_mib, |_| 0) {
+            return Err(reason);
+        }
+        let borrowed_milli = if self.tenants.is_metered_by_model(&pool) {
+            let grants = by_model(members.iter().flat_map(|member| &member.devices));
+            borrowed_milli.max(self.check_models(&tenant, &pool, &spec, &grants)?)
+        } else {
+            borrowed_milli
+        };
+        let gang_addresses = self.gang_addresses(&tenant, &spec, &members);
+        let epoch = Epoch(self.next_epoch);
+        self.next_epoch += 1;
+        for (rank, member) in (0_u32..).zip(&members) {
+            self.grant(
+                MemberKey {
+                    run: placement.run,
+                    attempt: number,
+                    member: rank,
+                },
+                member,
+            );
+        }
+        self.settle_recent(&tenant, &pool);
+        self.count_use(&tenant, &pool, asked, true);
+        let grants = members.iter().flat_map(|member| &member.devices);
+        self.count_models(&tenant, &pool, grants, true);
+        let rate = members.iter().map(Member::charge_rate).sum();
+        self.count_charge(&tenant, &spec, self.time_us, 0, rate);
+        self.count_memory(&spec, memory_mib, true);
+        self.dequeue(placement.run);
+        let time_us = self.time_us;
+        let run = self
+            .runs
+            .get_mut(&placement.run)
+            .ok_or("the run does not exist")?;
+        run.phase = RunPhase::Active;
+        run.has_claim = false;
+        run.held_until_us = None;
+        run.attempts.push(Attempt {
+            number,
+            epoch,
+            pool: (Some(&pool) != spec.pool.as_ref()).then_some(pool),
+            placed_us: time_us,
+            started_us: None,
+            ended_us: None,
+            stopping: None,
+            end: None,
+            members,
+            borrowed_milli,
+            checkpointed_us: None,
+            idle: None,
+            past_idle_us: Vec::new(),
+            stalled_since_us: None,
+            gang_addresses,
+        });
+        note_stoppable(&mut self.derived.stoppable, run, true);
+        self.derived.active.insert(placement.run);
+        self.note_placed(placement.run);
+        Ok(())
+    }
+
+    /// Where the members of a gang in containers have a network of their own, by rank. None where they are to share
+    /// their nodes', and where one of the nodes can lay none: they would not find each other.
+    fn gang_addresses(
+        &self,
+        tenant: &TenantName,
+        spec: &WorkloadSpec,
+        members: &[Member],
+    ) -> Vec<IpAddr> {
+        let tenant = self.tenants.get(tenant);
+        let shares =
+            tenant.is_some_and(|tenant| tenant.exceptions.contains_key(&Exception::HostNetwork));
+        if members.len() < 2 || spec.image.is_none() || shares {
+            return Vec::new();
+        }
+        let address = |member: &Member| self.nodes.get(&member.node)?.description.gang_address;
+        let addresses: Option<Vec<_>> = members.iter().map(address).collect();
+        // Two nodes on one machine are for trying things out, and would be in each other's way.
+        addresses
+            .filter(|all| all.iter().collect::<BTreeSet<_>>().len() == all.len())
+            .unwrap_or_default()
+    }
+
+    /// The one of its run's pools that a placement begins in; where the rest of it lies is checked
+    /// member by member.
+    fn planned_pool<'a>(
+        &self,
+        placement: &Placement,
+        spec: &'a WorkloadSpec,
+    ) -> Option<&'a PoolName> {
+        let node = self.nodes.get(&placement.members.first()?.node)?;
+        spec.pools().find(|pool| **pool == node.description.pool)
+    }
+
+    fn check_member(
+        &self,
+        demand: &MemberDemand,
+        discount_percent: u32,
+        pool: &PoolName,
+        placement: &MemberPlacement,
+    ) -> Result<Member, String> {
+        let name = &placement.node;
+        let node = self
+            .nodes
+            .get(name)
+            .ok_or_else(|| format!("node {name} does not exist"))?;
+        if !node.is_ready() || node.description.pool != *pool {
+            return Err(format!("node {name} does not take runs of pool {pool}"));
+        }
+        fits_now(node, demand)
+            .map_err(|shortfall| format!("node {name}: {}", shortfall.words()))?;
+        let named: BTreeSet<_> = placement.devices.iter().collect();
+        if named.len() != placement.devices.len() || named.len() != demand.devices as usize {
+            return Err(format!(
+                "{} devices are planned of {}",
+                named.len(),
+                demand.devices
+            ));
+        }
+        let mut devices = Vec::with_capacity(placement.devices.len());
+        for id in &placement.devices {
+            let position = node
+                .description
+                .devices
+                .iter()
+                .position(|device| device.id == *id)
+                .ok_or_else(|| format!("node {name} has no device {id}"))?;
+            let device = &node.description.devices[position];
+            let grant = demand.grant_on(device.memory_mib);
+            if !demand.accepts(&device.model) {
+                return Err(format!("device {id} is a {}", device.model));
+            }
+            let given_out_mib = demand.memory_given_out(device.memory_mib);
+            if !node.devices[position].fits(grant, given_out_mib) {
+                return Err(format!("device {id} of node {name} is taken"));
+            }
+            devices.push(DeviceGrant {
+                device: id.clone(),
+                index: device.index,
+                model: device.model.clone(),
+                share_milli: grant.share_milli,
+                memory_mib: grant.memory_mib,
+                simulated: device.simulated,
+                price_per_gpu_hour_micro: self
+                    .policy
+                    .charged_price_micro(&device.model, discount_percent),
+                later_prices: Vec::new(),
+            });
+        }
+        Ok(Member {
+            node: name.clone(),
+            devices,
+            cpu_milli: demand.cpu_milli,
+            memory_mib: demand.memory_mib,
+            phase: MemberPhase::Assigned,
+            detail: None,
+            enforcement: None,
+            end: None,
+            released_us: None,
+            known_us: None,
+            endpoint: None,
+            ready_us: None,
+        })
+    }
+
+    fn grant(&mut self, key: MemberKey, member: &Member) {
+        let Some(node) = self.nodes.get_mut(&member.node) else {
+            return;
+        };
+        node.members.insert(key);
+        node.cpu_reserved_milli += member.cpu_milli;
+        node.memory_reserved_mib += member.memory_mib;
+        for grant in &member.devices {
+            if let Some(position) = node
+                .description
+                .devices
+                .iter()
+                .position(|device| device.id == grant.device)
+            {
+                node.devices[position].add(
+                    key,
+                    Grant {
+                        share_milli: grant.share_milli,
+                        memory_mib: grant.memory_mib,
+                    },
+                );
+            }
+        }
+        self.note_grants(&member.node);
+    }
+
+    /// Ends one member and gives its share back, with its ledger rows. A member that has ended
+    /// already is left as it is, so a repeated report changes nothing. It is charged until `ended_us`, which is
+    /// earlier than now where its end became known later than it happened.
+    pub(crate) fn release(&mut self, key: MemberKey, end: MemberEnd, ended_us: u64) -> Vec<Event> {
+        let time_us = self.time_us;
+        let Some(run) = self.runs.get_mut(&key.run) else {
+            return Vec::new();
+        };
+        let gang = run.spec.nodes > 1;
+        let Some(attempt) = run
+            .attempts
+            .last_mut()
+            .filter(|attempt| attempt.number == key.attempt)
+        else {
+            return Vec::new();
+        };
+        let Some(member) = attempt.members.get_mut(key.member as usize) else {
+            return Vec::new();
+        };
+        if member.phase == MemberPhase::Ended {
+            return Vec::new();
+        }
+        member.phase = MemberPhase::Ended;
+        member.detail = None;
+        member.endpoint = None;
+        let failed = !end.kind.is_success();
+        member.end = Some(end);
+        let ended_us = ended_us.min(time_us).max(attempt.placed_us);
+        member.released_us = Some(ended_us);
+        member.known_us = (ended_us < time_us).then_some(time_us);
+        let over = attempt.is_over();
+        let was_stopping = attempt.stopping.is_some();
+        let run = &*run;
+        let Some(attempt) = run.last_attempt() else {
+            return Vec::new();
+        };
+        let member = &attempt.members[key.member as usize];
+        let node_name = member.node.clone();
+        let pool = run.pool_of(attempt).cloned();
+        let grants = match &pool {
+            Some(pool) if self.tenants.is_metered_by_model(pool) => member.devices.clone(),
+            _ => Vec::new(),
+        };
+        let rows = costs::ledger_rows(run, attempt, key.member, member, ended_us);
+        let (tenant, spec) = (run.tenant.clone(), run.spec.clone());
+        let (rate, memory_mib) = (member.charge_rate(), member.gpu_memory_mib());
+        let held: u64 = member
+            .devices
+            .iter()
+            .map(|grant| u64::from(grant.share_milli))
+            .sum();
+        if let Some(node) = self.nodes.get_mut(&node_name)
+            && node.members.remove(&key)
+        {
+            node.cpu_reserved_milli -= member.cpu_milli;
+            node.memory_reserved_mib -= member.memory_mib;
+            for grants in &mut node.devices {
+                grants.remove(key);
+            }
+        }
+        self.note_grants(&node_name);
+        if let Some(pool) = &pool {
+            self.settle_recent(&tenant, pool);
+            self.count_use(&tenant, pool, held, false);
+            self.count_models(&tenant, pool, &grants, false);
+            if was_stopping {
+                self.count_stopping(&tenant, pool, held, false);
+                self.count_models_stopping(&tenant, pool, &grants, false);
+            }
+        }
+        self.count_charge(&tenant, &spec, time_us, rate, 0);
+        if ended_us < time_us {
+            self.take_back(key, ended_us, time_us);
+        }
+        self.count_memory(&spec, memory_mib, false);
+        self.count_element_cost(key.run, &rows);
+        for row in rows {
+            self.push_outbox(OutboxBody::Ledger(row));
+        }
+        let mut events = vec![Event::MemberChanged {
+            key,
+            node: node_name,
+        }];
+        if over {
+            events.extend(self.settle_attempt(key.run));
+        } else if gang && failed {
+            events.extend(self.stop_attempt(key.run, StopReason::MemberFailed));
+        }
+        events
+    }
+
+    /// Whether `epoch` is the one that may write for this member: that of the run's last attempt.
+    pub fn is_current(&self, key: MemberKey, epoch: Epoch) -> bool {
+        self.current_epoch(key.run)
+            .is_some_and(|(number, current)| number == key.attempt && current == epoch)
+    }
+
+    /// What a member may still add to what its run recorded, by the epoch that it was granted. Absent: nothing, for no
+    /// attempt of the run ever had that epoch.
+    ///
+    /// This is how I4 (a stale epoch writes nothing) holds for journals and logs. What an attempt recorded while it held
+    /// its devices is its own history: it is taken for ever, since a node that lost power, or was cut off, can send it
+    /// only after the next attempt has begun. Beyond that an old epoch writes nothing:
+    /// - Where the coordinator took the member for lost, its processes may have lived on. What they recorded after that
+    ///   moment is refused.
+    /// - Once there is a later attempt, what that one says of the run stands: where the run is, its parameters, tags and
+    ///   files.
+    pub fn recording_right(&self, key: MemberKey, epoch: Epoch) -> Option<RecordingRight> {
+        let run = self.runs.get(&key.run)?;
+        let attempt = run.attempt(key.attempt)?;
+        let member = attempt.members.get(key.member as usize)?;
+        let end = member.end.as_ref().map(|end| &end.kind);
+        let right = RecordingRight {
+            until_us: member
+                .known_us
+                .or(member.released_us)
+                .filter(|_| end == Some(&EndKind::Lost)),
+            is_superseded: run.attempts.len() > key.attempt as usize,
+        };
+        (attempt.epoch == epoch).then_some(right)
+    }
+
+    /// Number and epoch of a run's last attempt.
+    pub fn current_epoch(&self, run: RunId) -> Option<(u32, Epoch)> {
+        self.runs
+            .get(&run)?
+            .last_attempt()
+            .map(|attempt| (attempt.number, attempt.epoch))
+    }
+}

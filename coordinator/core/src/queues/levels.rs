@@ -1,0 +1,143 @@
+//! Levels of attained service: the less GPU time a run has had, the earlier its level.
+//!
+//! A geometric scale needs no estimate of durations and serves heavy tails well; few levels keep
+//! runs of a level from displacing each other in turn (Gu et al., Tiresias, NSDI 2019).
+
+use super::age_bound::{AgeBound, Waited};
+use crate::runs::Run;
+
+/// The level before all others: that of runs which have waited for their pool's age bound.
+pub const OVERDUE: u32 = 0;
+
+/// Levels count from 1 to this.
+pub const LAST_LEVEL: u32 = 7;
+
+/// Where the second level begins, in thousandths of GPUs times microseconds: 3,200 GPU-seconds. Chosen on the Philly
+/// trace (docs/performance.md).
+const SECOND_LEVEL: u128 = 3_200 * 1_000 * 1_000_000;
+
+/// Where a level from the second on begins: at four times the one before.
+fn beginning(level: u32) -> u128 {
+    SECOND_LEVEL << (2 * (level - 2))
+}
+
+/// The level of a run that has had so much, in thousandths of GPUs times microseconds.
+pub fn level_of(attained: u128) -> u32 {
+    (2..=LAST_LEVEL)
+        .take_while(|level| beginning(*level) <= attained)
+        .last()
+        .unwrap_or(1)
+}
+
+/// When a live run enters each level, if it goes on as it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progression {
+    /// From the first level on; `u64::MAX` for never.
+    enters_us: [u64; LAST_LEVEL as usize],
+    waited: Waited,
+}
+
+impl Progression {
+    /// `None` for a run that holds nothing.
+    pub fn of(run: &Run) -> Option<Self> {
+        let placed_us = run.held_since_us()?;
+        let waited = Waited::of(run, placed_us);
+        let attained = run.attained_gpu_milli_us();
+        Some(Self::new(placed_us, attained, run.held_milli(), waited))
+    }
+
+    fn new(placed_us: u64, attained: u128, held_milli: u64, waited: Waited) -> Self {
+        let mut enters_us = [placed_us; LAST_LEVEL as usize];
+        for (level, at_us) in (2..).zip(&mut enters_us[1..]) {
+            let after_us = match (beginning(level).saturating_sub(attained), held_milli) {
+                (0, _) => 0,
+                // A run on the CPU alone attains nothing.
+                (_, 0) => u128::MAX,
+                (missing, rate) => missing.div_ceil(u128::from(rate)),
+            };
+            *at_us = placed_us.saturating_add(u64::try_from(after_us).unwrap_or(u64::MAX));
+        }
+        Self { enters_us, waited }
+    }
+
+    /// When it got its devices.
+    pub fn placed_us(&self) -> u64 {
+        self.enters_us[0]
+    }
+
+    /// From when it is in this level or a later one; `None`: never. A run that was [`OVERDUE`] stays so for its turn.
+    pub fn reaches_us(&self, level: u32, age_bound: AgeBound) -> Option<u64> {
+        if level == OVERDUE {
+            return Some(self.placed_us());
+        }
+        let enters_us = *self.enters_us.get(level as usize - 1)?;
+        Some(enters_us.max(self.turn_ends_us(age_bound))).filter(|at_us| *at_us != u64::MAX)
+    }
+
+    fn turn_ends_us(&self, age_bound: AgeBound) -> u64 {
+        match age_bound.turn_us(self.waited) {
+            0 => 0,
+            turn_us => self.placed_us().saturating_add(turn_us),
+        }
+    }
+
+    /// Its level at a moment.
+    pub fn level(&self, now_us: u64, age_bound: AgeBound) -> u32 {
+        if now_us < self.turn_ends_us(age_bound) {
+            return OVERDUE;
+        }
+        let later = self.enters_us[1..].iter();
+        later.fold(1, |level, at_us| level + u32::from(*at_us <= now_us))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND_US: u64 = 1_000_000;
+
+    #[test]
+    fn each_level_begins_at_four_times_the_last() {
+        for (attained, level) in [
+            (0, 1),
+            (SECOND_LEVEL - 1, 1),
+            (SECOND_LEVEL, 2),
+            (4 * SECOND_LEVEL - 1, 2),
+            (4 * SECOND_LEVEL, 3),
+            (1_024 * SECOND_LEVEL, 7),
+            (u128::MAX, 7),
+        ] {
+            assert_eq!(level_of(attained), level, "{attained}");
+        }
+    }
+
+    #[test]
+    fn larger_gangs_reach_the_next_level_sooner() {
+        let reaches = |attained, held_milli, level| {
+            Progression::new(5, attained, held_milli, Waited::default())
+                .reaches_us(level, AgeBound::once(1))
+        };
+        assert_eq!(reaches(0, 1_000, 2), Some(5 + 3_200 * SECOND_US));
+        assert_eq!(reaches(0, 8_000, 2), Some(5 + 400 * SECOND_US));
+        assert_eq!(reaches(SECOND_LEVEL, 8_000, 2), Some(5));
+        assert_eq!(reaches(SECOND_LEVEL, 8_000, 3), Some(5 + 1_200 * SECOND_US));
+        assert_eq!(reaches(0, 8_000, LAST_LEVEL + 1), None);
+        assert_eq!(reaches(0, 0, 2), None, "without GPUs");
+    }
+
+    #[test]
+    fn a_run_that_was_overdue_stays_before_every_level_for_its_turn() {
+        let waited = Waited {
+            earlier_us: 0,
+            total_us: 24 * SECOND_US,
+        };
+        let progression = Progression::new(0, 4 * SECOND_LEVEL, 1_000, waited);
+        assert_eq!(progression.level(0, AgeBound::in_turns(25_000)), 3);
+        let in_turns = AgeBound::in_turns(24_000);
+        assert_eq!(progression.level(SECOND_US - 1, in_turns), OVERDUE);
+        assert_eq!(progression.level(SECOND_US, in_turns), 3);
+        assert_eq!(progression.reaches_us(1, in_turns), Some(SECOND_US));
+        assert_eq!(progression.reaches_us(1, AgeBound::once(24_000)), None);
+    }
+}

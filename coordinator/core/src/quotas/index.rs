@@ -1,0 +1,15 @@
+//! GPU use per tenant and device model.
+
+use platform_spec::{PoolName, TenantName};
+use std::collections::BTreeMap;
+
+/// What is counted of each model, in the pools where that matters.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(crate) struct ModelUse {
+    pub(super) used: Counts,
+    /// Of that, what is told to stop.
+    pub(super) stopping: Counts,
+}
+
+/// Thousandths of devices by pool, model and tenant, what those below it hold included.
+pub(super) type Counts = BTreeMap<PoolName, BTreeMap<String, BTreeMap<TenantName, u64>>>;

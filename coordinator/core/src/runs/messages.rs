@@ -1,0 +1,54 @@
+//! Messages that say how an attempt ended and when the run is retried.
+
+use super::types::{EndKind, MemberEnd, Run};
+
+impl MemberEnd {
+    /// How it ended, in words: `exited with 1: no such file`.
+    pub fn words(&self) -> String {
+        let kind = match &self.kind {
+            EndKind::Exited { code } => format!("exited with {code}"),
+            EndKind::Signaled { signal } => format!("killed by signal {signal}"),
+            EndKind::Stopped => "stopped".to_owned(),
+            EndKind::TimeLimit => "ran into its time limit".to_owned(),
+            EndKind::LaunchFailed { node_fault: true } => {
+                "could not be started, by the node's fault".to_owned()
+            }
+            EndKind::LaunchFailed { node_fault: false } => "could not be started".to_owned(),
+            EndKind::Fenced => "stopped by its node, which had lost its lease".to_owned(),
+            EndKind::Lost => "lost".to_owned(),
+            EndKind::OutOfMemory => "ran out of memory".to_owned(),
+        };
+        if self.message.is_empty() {
+            kind
+        } else {
+            format!("{kind}: {}", self.message)
+        }
+    }
+}
+
+impl Run {
+    /// What it waits for when it is held after a failure: `tries again in 20 s, attempt 2 of 4, because
+    /// attempt 1 exited with 1`; or after the loss of its node. `None` when it is not held.
+    pub fn held_words(&self, now_us: u64) -> Option<String> {
+        let until_us = self.held_until_us?;
+        let last = self.last_attempt()?;
+        let left_s = until_us.saturating_sub(now_us).div_ceil(1_000_000);
+        let awaited: Vec<&str> = self.awaited_nodes().iter().map(|n| n.as_str()).collect();
+        if !awaited.is_empty() {
+            return Some(format!(
+                "waits for node {} to be heard again, and starts elsewhere in {left_s} s",
+                awaited.join(", ")
+            ));
+        }
+        let number = self.next_attempt();
+        let most = number.saturating_add(self.spec.retries.saturating_sub(self.failures));
+        let because = last
+            .end
+            .as_ref()
+            .map_or_else(|| "failed".to_owned(), MemberEnd::words);
+        Some(format!(
+            "tries again in {} s, attempt {number} of {most}, because attempt {} {because}",
+            left_s, last.number
+        ))
+    }
+}

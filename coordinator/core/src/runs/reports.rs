@@ -1,0 +1,184 @@
+//! What agents say of their members. An older epoch can write nothing.
+
+use super::commands::MemberReport;
+use super::types::{EndKind, Member, MemberEnd, MemberPhase};
+use crate::nodes::NodeCondition;
+use crate::state::{Event, State};
+use platform_spec::NodeName;
+
+/// Launches in a row that may fail by a node's own fault before it is cordoned: one node with a full
+/// disk must not swallow the queue.
+const MOST_LAUNCH_FAILURES: u32 = 3;
+/// In the reason of such a cordon.
+const FAILED_IN_A_ROW: &str = "launches in a row failed by the node's own fault";
+
+/// Why a node is cordoned on which nothing starts.
+pub fn failed_launches_in_words(failures: u32, why: &str) -> String {
+    format!("{failures} {FAILED_IN_A_ROW}, the last: {why}")
+}
+
+impl State {
+    pub(super) fn report(&mut self, node: &NodeName, members: &[MemberReport]) -> Vec<Event> {
+        members
+            .iter()
+            .flat_map(|report| self.report_member(node, report))
+            .collect()
+    }
+
+    fn report_member(&mut self, node: &NodeName, report: &MemberReport) -> Vec<Event> {
+        let key = report.key;
+        let stale = || {
+            vec![Event::StaleReport {
+                key,
+                node: node.clone(),
+            }]
+        };
+        if !self.is_current(key, report.epoch) {
+            return stale();
+        }
+        let time_us = self.time_us;
+        let held_us = report
+            .held_us
+            .filter(|_| report.phase != MemberPhase::Ended);
+        let began_later = held_us.is_some_and(|held_us| self.pass_over_jump(key, node, held_us));
+        let Some(attempt) = self
+            .runs
+            .get_mut(&key.run)
+            .and_then(|run| run.attempts.last_mut())
+        else {
+            return stale();
+        };
+        let Some(member) = attempt
+            .members
+            .get_mut(key.member as usize)
+            .filter(|member| member.node == *node)
+        else {
+            return stale();
+        };
+        if member.phase == MemberPhase::Ended {
+            return Vec::new();
+        }
+        let mut told_more = began_later;
+        if report.enforcement.is_some() && report.enforcement != member.enforcement {
+            member.enforcement.clone_from(&report.enforcement);
+            told_more = true;
+        }
+        // By the node's own clock: one that runs ahead saves nothing of what is yet to be done.
+        let checkpointed_us = report.checkpointed_us.map(|at_us| at_us.min(time_us));
+        if checkpointed_us > attempt.checkpointed_us {
+            attempt.checkpointed_us = checkpointed_us;
+            told_more = true;
+        }
+        if report.endpoint != member.endpoint && report.phase == MemberPhase::Running {
+            member.endpoint.clone_from(&report.endpoint);
+            if member.endpoint.is_some() {
+                member.ready_us.get_or_insert(time_us);
+            }
+            told_more = true;
+        }
+        if report.phase == MemberPhase::Ended {
+            let end = report.end.clone().unwrap_or(MemberEnd {
+                kind: EndKind::Lost,
+                message: "the node said it ended, and not how".to_owned(),
+            });
+            // A member whose start and end arrive in one report has run all the same.
+            let others = (0_u32..)
+                .zip(&attempt.members)
+                .filter(|(rank, _)| *rank != key.member);
+            // By the node's own measure: the end may be learned long after it, and any clock may have been set since.
+            let ended_us = report.held_us.map_or(time_us, |held_us| {
+                attempt.placed_us.saturating_add(held_us).min(time_us)
+            });
+            if attempt.started_us.is_none()
+                && has_run(&end)
+                && others.map(|(_, member)| member).all(has_begun)
+            {
+                // Nobody was there to hear when: it is shown as long as it is charged.
+                attempt.started_us = Some(report.held_us.map_or(time_us, |_| attempt.placed_us));
+                self.note_end(key.run);
+            }
+            let mut events = self.count_launch(node, &end);
+            events.extend(self.release(key, end, ended_us));
+            events.extend(self.start_where_it_was(key.run));
+            return events;
+        }
+        // A report that was overtaken by a later one says nothing new.
+        let moved = report.phase > member.phase
+            || (report.phase == member.phase && report.detail != member.detail);
+        if !moved && !told_more {
+            return Vec::new();
+        }
+        if moved {
+            member.phase = report.phase;
+            member.detail.clone_from(&report.detail);
+        }
+        if attempt.started_us.is_none() && attempt.members.iter().all(has_begun) {
+            attempt.started_us = Some(time_us);
+            self.note_end(key.run);
+        }
+        if report.phase == MemberPhase::Running
+            && let Some(node) = self.nodes.get_mut(node)
+        {
+            node.launch_failures = 0;
+        }
+        vec![Event::MemberChanged {
+            key,
+            node: node.clone(),
+        }]
+    }
+
+    /// How many launches in a row have failed by a node's own fault, where those are enough to cordon it and it is not.
+    pub fn failed_launches(&self, name: &NodeName) -> Option<u32> {
+        let node = self.nodes.get(name)?;
+        let is_overdue =
+            node.launch_failures >= MOST_LAUNCH_FAILURES && node.condition == NodeCondition::Ready;
+        is_overdue.then_some(node.launch_failures)
+    }
+
+    /// Whether a node is cordoned for its failed launches, and not by an operator.
+    pub fn is_cordoned_for_launches(&self, name: &NodeName) -> bool {
+        let node = self.nodes.get(name);
+        node.is_some_and(|node| match &node.condition {
+            NodeCondition::Cordoned { reason } => reason.contains(FAILED_IN_A_ROW),
+            _ => false,
+        })
+    }
+
+    /// A launch failure counts against the node first; three in a row cordon it, and say so.
+    fn count_launch(&mut self, name: &NodeName, end: &MemberEnd) -> Vec<Event> {
+        let Some(node) = self.nodes.get_mut(name) else {
+            return Vec::new();
+        };
+        match end.kind {
+            EndKind::LaunchFailed { node_fault: true } => {
+                node.launch_failures += 1;
+                if node.launch_failures >= MOST_LAUNCH_FAILURES && node.is_ready() {
+                    let reason = failed_launches_in_words(node.launch_failures, &end.message);
+                    let why = format!("{} {FAILED_IN_A_ROW}", node.launch_failures);
+                    node.condition = NodeCondition::Cordoned { reason };
+                    self.note_node(name);
+                    self.notify_of_node(name, "is cordoned", &why);
+                    return vec![Event::NodeChanged { node: name.clone() }];
+                }
+            }
+            EndKind::Exited { .. } => node.launch_failures = 0,
+            _ => {}
+        }
+        Vec::new()
+    }
+}
+
+/// Whether a member that ended so had begun to run.
+fn has_run(end: &MemberEnd) -> bool {
+    matches!(
+        end.kind,
+        EndKind::Exited { .. }
+            | EndKind::Signaled { .. }
+            | EndKind::TimeLimit
+            | EndKind::OutOfMemory
+    )
+}
+
+fn has_begun(member: &Member) -> bool {
+    member.phase == MemberPhase::Running || member.end.as_ref().is_some_and(has_run)
+}

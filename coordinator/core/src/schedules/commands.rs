@@ -1,0 +1,672 @@
+//! Commands by which users manage schedules and the leader starts their runs.
+//!
+//! Each of the leader's commands names what the leader saw, and does nothing if that is out of date. So it is safe to propose
+//! one twice, or from two leaders.
+
+use super::types::{DataCheck, Due, Schedule, ScheduleKey, SchedulePause};
+use crate::audit::{Record, of_spec};
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::policy::Role;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{Refusal, RefusalKind, ensure};
+use platform_spec::{
+    INTEGRITY_LEVEL, LEADER, Missed, ModelName, Overlap, PEOPLE_LEVEL, PIPELINES_LEVEL, RunId,
+    TenantName, Triggers, UserName, check_function_name, user_actor,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Schedules of one tenant. The end of each of its runs looks at all of them.
+const MOST_SCHEDULES: usize = 1_000;
+/// Failures in a row that a schedule may be allowed.
+const MOST_FAILURES: u32 = 1_000;
+/// Models whose alerts one schedule may wait for.
+const MOST_ALERTS: usize = 100;
+/// Shortest time between two checks of data.
+const SHORTEST_CHECK_MS: u64 = 1_000;
+/// Longest reason for a pause, in bytes.
+const LONGEST_REASON: usize = 4_096;
+
+/// Create a schedule, or replace its run and its triggers. The caller becomes its owner, and a pause ends.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetSchedule {
+    /// Which.
+    pub key: ScheduleKey,
+    /// What to run.
+    pub spec: Box<WorkloadSpec>,
+    /// When. The API has checked the cron expression and the time zone, which takes a database of zones.
+    pub triggers: Box<Triggers>,
+    /// Caller.
+    pub user: UserName,
+    /// The caller's tenant.
+    pub users_tenant: TenantName,
+    /// The caller's role.
+    pub role: Role,
+}
+
+impl SetSchedule {
+    /// The schedule that this command would make, or why it is refused.
+    pub fn admitted(&self, state: &State, now_us: u64) -> Result<Schedule, Refusal> {
+        self.check_triggers(state)?;
+        let known = state.schedule(&self.key).ok();
+        let count = state
+            .schedules
+            .get(&self.key.tenant)
+            .map_or(0, BTreeMap::len);
+        ensure(known.is_some() || count < MOST_SCHEDULES, || {
+            Refusal::refused(format!("tenant {} has {count} schedules", self.key.tenant))
+                .allowed(format!("at most {MOST_SCHEDULES}"))
+        })?;
+        let mut schedule = Schedule {
+            spec: WorkloadSpec {
+                // So that a new owner of another tenant does not change who is charged.
+                tenant: Some(self.key.tenant.clone()),
+                ..(*self.spec).clone()
+            },
+            triggers: (*self.triggers).clone(),
+            owner: self.user.clone(),
+            owners_tenant: self.users_tenant.clone(),
+            former_owners: BTreeSet::new(),
+            paused: None,
+            handled_us: now_us,
+            check: DataCheck::default(),
+            due: VecDeque::new(),
+            current: None,
+            failures: 0,
+            history: VecDeque::new(),
+        };
+        let check = schedule.check_run(self.key.name.as_str());
+        for spec in check.into_iter().chain([schedule.spec.clone()]) {
+            state.admit(&self.key.tenant, Some(self.role), spec)?;
+        }
+        let Some(known) = known.cloned() else {
+            return Ok(schedule);
+        };
+        let address = |triggers: &Triggers| triggers.data.as_ref().map(|data| data.address.clone());
+        if address(&known.triggers) == address(&self.triggers) {
+            schedule.check = DataCheck {
+                failures: 0,
+                ..known.check
+            };
+        }
+        schedule.former_owners = known.former_owners;
+        schedule
+            .former_owners
+            .insert((known.owner, known.owners_tenant));
+        schedule.due = known.due;
+        schedule.current = known.current;
+        schedule.history = known.history;
+        Ok(schedule)
+    }
+
+    fn check_triggers(&self, state: &State) -> Result<(), Refusal> {
+        let triggers = &*self.triggers;
+        let has_one = triggers.cron.is_some() || triggers.data.is_some();
+        ensure(
+            has_one || triggers.after_pipeline.is_some() || !triggers.alerts.is_empty(),
+            || {
+                Refusal::invalid("nothing would start the schedule")
+                    .allowed("--cron, --on-change, --on-alert or --after-pipeline")
+            },
+        )?;
+        ensure(
+            (1..=MOST_FAILURES).contains(&triggers.most_failures),
+            || {
+                Refusal::invalid(format!(
+                    "{} failures in a row are asked for",
+                    triggers.most_failures
+                ))
+                .allowed(format!("1 to {MOST_FAILURES}"))
+            },
+        )?;
+        let every_ms = triggers
+            .data
+            .as_ref()
+            .map_or(u64::MAX, |data| data.every_ms);
+        ensure(every_ms >= SHORTEST_CHECK_MS, || {
+            Refusal::invalid(format!("the data is to be checked every {every_ms} ms"))
+                .allowed("at most once a second")
+        })?;
+        ensure(self.spec.after.is_empty(), || {
+            Refusal::invalid("a schedule cannot wait for one certain run")
+                .hint("to follow each run of a pipeline: --after-pipeline NAME")
+        })?;
+        ensure(triggers.alerts.len() <= MOST_ALERTS, || {
+            Refusal::invalid(format!(
+                "alerts of {} models are asked for",
+                triggers.alerts.len()
+            ))
+            .allowed(format!("at most {MOST_ALERTS}"))
+        })?;
+        for model in &triggers.alerts {
+            let deployment = ModelName::new(model)
+                .ok()
+                .and_then(|name| state.deployments.get(&name));
+            ensure(
+                deployment.is_some_and(|one| one.tenant == self.key.tenant),
+                || {
+                    let message = format!("tenant {} has not deployed {model:?}", self.key.tenant);
+                    Refusal::new(RefusalKind::NotFound, message)
+                        .hint("deploy it first; see what is served with: platform deployments list")
+                },
+            )?;
+        }
+        self.check_chain(state)
+    }
+
+    /// Refuses a schedule that would start itself again through the pipelines that follow it.
+    fn check_chain(&self, state: &State) -> Result<(), Refusal> {
+        let Some(first) = &self.triggers.after_pipeline else {
+            return Ok(());
+        };
+        check_function_name(first)
+            .map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+        let others = state.schedules.get(&self.key.tenant).into_iter().flatten();
+        let others = others
+            .filter(|(name, _)| **name != self.key.name)
+            .map(|(_, one)| one);
+        let mut before = BTreeSet::new();
+        let mut open = vec![first];
+        while let Some(pipeline) = open.pop() {
+            if before.insert(pipeline) {
+                let starters = others
+                    .clone()
+                    .filter(|one| one.spec.launch.pipeline.as_ref() == Some(pipeline));
+                open.extend(starters.filter_map(|one| one.triggers.after_pipeline.as_ref()));
+            }
+        }
+        match self
+            .spec
+            .launch
+            .pipeline
+            .as_ref()
+            .filter(|own| before.contains(own))
+        {
+            Some(own) => Err(Refusal::refused(format!(
+                "{own} would start itself again and again, by way of {first}"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Applied for SetSchedule {
+    fn feature_level(&self) -> u32 {
+        PIPELINES_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let schedule = self.admitted(state, state.time_us)?;
+        let schedules = state.schedules.entry(self.key.tenant.clone()).or_default();
+        schedules.insert(self.key.name.clone(), schedule);
+        Ok(vec![Event::ScheduleChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.key.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        // The address of the data may hold a signature.
+        let triggers = Triggers {
+            data: None,
+            ..(*self.triggers).clone()
+        };
+        of_spec(&self.spec, &self.key.tenant, &self.user, Some(self.role))
+            .with("source", &self.spec.source_sha256)
+            .with("triggers", &triggers)
+            .with(
+                "check_every_ms",
+                &self.triggers.data.as_ref().map(|data| data.every_ms),
+            )
+    }
+}
+
+/// What may be done with a schedule.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ScheduleChange {
+    /// Start nothing any more. A run that is under way continues.
+    Pause {
+        /// Why.
+        reason: Option<String>,
+    },
+    /// Pause it for the reason of [`State::must_pause`]. Refused if that no longer holds: somebody may have resumed or taken
+    /// over the schedule since the leader looked.
+    PauseIfUnable,
+    /// End a pause. Times that have passed meanwhile are not made up for.
+    Resume,
+    /// Start its run now, or after the one that is under way.
+    Start,
+    /// Give it to another owner, and end a pause.
+    TakeOver {
+        /// The new owner.
+        user: UserName,
+        /// Their tenant.
+        users_tenant: TenantName,
+    },
+    /// Remove it. A run that is under way continues.
+    Remove,
+}
+
+/// Pause, resume, start, take over or remove a schedule.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ChangeSchedule {
+    /// Which.
+    pub key: ScheduleKey,
+    /// What.
+    pub change: ScheduleChange,
+}
+
+impl ChangeSchedule {
+    pub(crate) fn action(&self) -> &'static str {
+        match self.change {
+            ScheduleChange::Pause { .. } | ScheduleChange::PauseIfUnable => "schedule.pause",
+            ScheduleChange::Resume => "schedule.resume",
+            ScheduleChange::Start => "schedule.trigger",
+            ScheduleChange::TakeOver { .. } => "schedule.take-over",
+            ScheduleChange::Remove => "schedule.remove",
+        }
+    }
+
+    fn conflict(&self, why: &str) -> Refusal {
+        Refusal::new(
+            RefusalKind::Conflict,
+            format!("schedule {} {why}", self.key.name),
+        )
+    }
+}
+
+fn pause(schedule: &mut Schedule, actor: &str, reason: Option<String>) {
+    schedule.drop_due("the schedule was paused");
+    let by = actor.to_owned();
+    schedule.paused = Some(SchedulePause { by, reason });
+}
+
+fn resume(schedule: &mut Schedule, now_us: u64) {
+    if schedule.paused.take().is_some() {
+        schedule.handled_us = now_us;
+        schedule.failures = 0;
+        schedule.check.failures = 0;
+    }
+}
+
+impl Applied for ChangeSchedule {
+    fn feature_level(&self) -> u32 {
+        match self.change {
+            ScheduleChange::PauseIfUnable => PEOPLE_LEVEL,
+            _ => PIPELINES_LEVEL,
+        }
+    }
+
+    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+        let (now_us, name) = (state.time_us, &self.key.name);
+        let access = state.owners_role(state.schedule(&self.key)?, now_us);
+        let inability = match self.change {
+            ScheduleChange::PauseIfUnable => state.must_pause(state.schedule(&self.key)?, now_us),
+            _ => None,
+        };
+        let schedule = state.schedule_mut(&self.key)?;
+        match &self.change {
+            ScheduleChange::Pause { reason } => {
+                ensure(
+                    reason
+                        .as_ref()
+                        .is_none_or(|text| text.len() <= LONGEST_REASON),
+                    || {
+                        Refusal::invalid("the reason is too long")
+                            .allowed(format!("{LONGEST_REASON} bytes"))
+                    },
+                )?;
+                pause(schedule, actor, reason.clone());
+            }
+            ScheduleChange::PauseIfUnable => {
+                let reason = inability.ok_or_else(|| self.conflict("can run again"))?;
+                pause(schedule, actor, Some(reason));
+            }
+            ScheduleChange::Resume => {
+                access.map_err(|why| {
+                    self.conflict(&format!("cannot run: {why}")).hint(format!(
+                        "an administrator of the team can: platform schedule take-over {name}"
+                    ))
+                })?;
+                resume(schedule, now_us);
+            }
+            ScheduleChange::Start => {
+                ensure(schedule.paused.is_none(), || {
+                    self.conflict("is paused")
+                        .hint(format!("platform schedule resume {name}"))
+                })?;
+                schedule.enqueue(Due {
+                    at_us: now_us,
+                    cause: format!("started by {actor}"),
+                });
+            }
+            ScheduleChange::TakeOver { user, users_tenant } => {
+                let owner = std::mem::replace(&mut schedule.owner, user.clone());
+                let tenant = std::mem::replace(&mut schedule.owners_tenant, users_tenant.clone());
+                schedule.former_owners.insert((owner, tenant));
+                resume(schedule, now_us);
+            }
+            ScheduleChange::Remove => {
+                let schedules = state.schedules.entry(self.key.tenant.clone()).or_default();
+                schedules.remove(name);
+                state.schedules.retain(|_, schedules| !schedules.is_empty());
+            }
+        }
+        Ok(vec![Event::ScheduleChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.key.to_string()
+    }
+
+    fn record(&self, state: &State) -> Record {
+        let schedule = state.schedule(&self.key).ok();
+        let record = Record::default().with("owner", &schedule.map(|one| &one.owner));
+        match &self.change {
+            ScheduleChange::Pause { reason } => record.with("reason", reason),
+            ScheduleChange::PauseIfUnable => {
+                let reason = schedule.and_then(|one| state.must_pause(one, state.time_us));
+                record.with("reason", &reason)
+            }
+            _ => record,
+        }
+    }
+}
+
+const MISSED: &str = "missed time";
+const DURING_CATCH_UP: &str = "cron time during catch-up";
+
+/// Whether its current run or a waiting start belongs to the backlog of an outage.
+fn is_catching_up(schedule: &Schedule) -> bool {
+    let current = schedule
+        .history
+        .iter()
+        .filter(|entry| schedule.current.is_some_and(|run| entry.run == Ok(run)));
+    let mut starts = current.map(|entry| &entry.due).chain(&schedule.due);
+    starts.any(|due| [MISSED, DURING_CATCH_UP].contains(&due.cause.as_str()))
+}
+
+/// Record that times of a schedule's cron expression have come.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteTimes {
+    /// Schedule.
+    pub key: ScheduleKey,
+    /// [`Schedule::handled_us`], from which the times were computed.
+    pub after_us: u64,
+    /// Times that passed while no leader looked, oldest first.
+    pub missed_us: Vec<u64>,
+    /// The time that has just come.
+    pub punctual_us: Option<u64>,
+}
+
+impl Applied for NoteTimes {
+    fn feature_level(&self) -> u32 {
+        PIPELINES_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let rules = state.rules();
+        let schedule = state.schedule_mut(&self.key)?;
+        let is_current = schedule.handled_us == self.after_us && schedule.paused.is_none();
+        let last_us = self.punctual_us.or(self.missed_us.last().copied());
+        let (Some(cron), Some(last_us), true) = (&schedule.triggers.cron, last_us, is_current)
+        else {
+            return Ok(Vec::new());
+        };
+        let made_up_for = match cron.missed {
+            Missed::All => self.missed_us.len(),
+            Missed::Once if self.punctual_us.is_none() => 1,
+            Missed::Once | Missed::Skip => 0,
+        };
+        let runs_all = cron.missed == Missed::All && rules >= INTEGRITY_LEVEL;
+        schedule.handled_us = last_us;
+        let due = |at_us: u64, cause: &str| Due {
+            at_us,
+            cause: cause.to_owned(),
+        };
+        let (skipped, run) = self.missed_us.split_at(self.missed_us.len() - made_up_for);
+        for at_us in skipped {
+            schedule.note(due(*at_us, MISSED), Err("skipped".to_owned()));
+        }
+        for at_us in run {
+            schedule.enqueue(due(*at_us, MISSED));
+        }
+        match self.punctual_us.map(|at_us| due(at_us, "cron time")) {
+            // Making up for missed times must not cost the one that was not missed.
+            Some(Due { at_us, .. }) if runs_all && is_catching_up(schedule) => {
+                schedule.enqueue(due(at_us, DURING_CATCH_UP))
+            }
+            Some(due) if !run.is_empty() => schedule.enqueue(due),
+            Some(due) => schedule.trigger(due),
+            None => {}
+        }
+        Ok(vec![Event::ScheduleChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.key.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("time_us", &self.punctual_us)
+            .with_list("missed_us", &self.missed_us)
+    }
+}
+
+/// Submit the run for the first start in a schedule's queue, or stop the run that it replaces.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StartScheduled {
+    /// Schedule.
+    pub key: ScheduleKey,
+    /// The start.
+    pub due: Due,
+    /// Its time in the schedule's zone, as RFC 3339.
+    pub local_time: String,
+}
+
+impl State {
+    /// The start that a schedule can make now. With a run under way, that is one which replaces it.
+    pub fn startable<'a>(&self, schedule: &'a Schedule) -> Option<&'a Due> {
+        let current = schedule.current.and_then(|run| self.runs.get(&run));
+        let replaces = schedule.triggers.overlap == Overlap::Replace
+            && schedule
+                .due
+                .front()
+                .filter(|due| due.cause != DURING_CATCH_UP)
+                .is_some_and(|due| current.is_some_and(|run| due.at_us > run.submitted_us));
+        let is_free = current.is_none_or(|run| replaces && run.cancelled.is_none());
+        schedule.due.front().filter(|_| is_free)
+    }
+
+    /// Whether a schedule may submit runs.
+    fn is_active(&self, schedule: &Schedule) -> bool {
+        schedule.paused.is_none() && self.must_pause(schedule, self.time_us).is_none()
+    }
+
+    /// Submits a run in the name of a schedule's owner, and says what became of it.
+    fn submit_scheduled(
+        &mut self,
+        key: &ScheduleKey,
+        spec: &WorkloadSpec,
+        events: &mut Vec<Event>,
+    ) -> Result<RunId, String> {
+        let schedule = self.schedule(key).map_err(|unknown| unknown.message)?;
+        let role = self.owners_role(schedule, self.time_us)?;
+        let (user, tenant) = (schedule.owner.clone(), schedule.owners_tenant.clone());
+        let run = RunId(self.next_run);
+        let submitted = self.submit(
+            spec,
+            &tenant,
+            &user,
+            Some(role),
+            &user_actor(&user, &tenant),
+        );
+        events.extend(submitted.map_err(|refusal| format!("refused: {}", refusal.message))?);
+        Ok(run)
+    }
+}
+
+/// The run that a command has submitted, or else its schedule.
+fn run_or_schedule(events: &[Event], key: &ScheduleKey) -> String {
+    let run = events.iter().find_map(|event| match event {
+        Event::RunQueued { run, .. } => Some(run.to_string()),
+        _ => None,
+    });
+    run.unwrap_or_else(|| key.to_string())
+}
+
+impl Applied for StartScheduled {
+    fn feature_level(&self) -> u32 {
+        PIPELINES_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let schedule = state.schedule(&self.key)?;
+        if !state.is_active(schedule) || state.startable(schedule) != Some(&self.due) {
+            return Ok(Vec::new());
+        }
+        if let Some(run) = schedule.current {
+            // The next one starts when this one has ended, so that the two never write at once.
+            let reason = format!("replaced by a later start of schedule {}", self.key.name);
+            return state.cancel(run, LEADER, Some(reason));
+        }
+        let spec = schedule.run_at(&self.local_time);
+        let mut events = vec![Event::ScheduleChanged];
+        let run = state.submit_scheduled(&self.key, &spec, &mut events);
+        if let Some(pipeline) = run
+            .as_ref()
+            .ok()
+            .and_then(|run| state.pipelines.runs.get_mut(run))
+        {
+            pipeline.started_by = Some((self.key.name.clone(), self.due.cause.clone()));
+        }
+        let schedule = state.schedule_mut(&self.key)?;
+        schedule.due.pop_front();
+        schedule.current = run.as_ref().ok().copied();
+        schedule.failures += u32::from(run.is_err());
+        schedule.note(self.due.clone(), run);
+        Ok(events)
+    }
+
+    fn subject(&self, events: &[Event]) -> String {
+        run_or_schedule(events, &self.key)
+    }
+
+    fn record(&self, state: &State) -> Record {
+        let schedule = state.schedule(&self.key).ok();
+        let replaced = schedule
+            .and_then(|one| one.current)
+            .map(|run| run.to_string());
+        Record::default()
+            .with("schedule", &self.key.to_string())
+            .with("user", &schedule.map(|one| &one.owner))
+            .with("source", &schedule.map(|one| &one.spec.source_sha256))
+            .with("cause", &self.due.cause)
+            .with("time", &self.local_time)
+            .with("replaces", &replaced)
+    }
+}
+
+/// Submit the run that takes the fingerprint of a schedule's data.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CheckData {
+    /// Schedule.
+    pub key: ScheduleKey,
+}
+
+impl Applied for CheckData {
+    fn feature_level(&self) -> u32 {
+        PIPELINES_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let now_us = state.time_us;
+        let schedule = state.schedule(&self.key)?;
+        let is_wanted = state.is_active(schedule) && schedule.wants_check(now_us);
+        let Some(spec) = schedule
+            .check_run(self.key.name.as_str())
+            .filter(|_| is_wanted)
+        else {
+            return Ok(Vec::new());
+        };
+        let mut events = vec![Event::ScheduleChanged];
+        let run = state.submit_scheduled(&self.key, &spec, &mut events);
+        let schedule = state.schedule_mut(&self.key)?;
+        schedule.check.began_us = now_us;
+        schedule.check.is_open = run.is_ok();
+        schedule.check.run = run.as_ref().ok().copied();
+        if run.is_err() {
+            schedule.check.failures += 1;
+            let cause = "check of the data".to_owned();
+            schedule.note(
+                Due {
+                    at_us: now_us,
+                    cause,
+                },
+                run,
+            );
+        }
+        Ok(events)
+    }
+
+    fn subject(&self, events: &[Event]) -> String {
+        run_or_schedule(events, &self.key)
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("schedule", &self.key.to_string())
+    }
+}
+
+/// Record what the check of a schedule's data has found.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NoteFingerprint {
+    /// Schedule.
+    pub key: ScheduleKey,
+    /// The run of the check.
+    pub run: RunId,
+    /// What it found. Absent: it has failed.
+    pub fingerprint: Option<String>,
+}
+
+impl Applied for NoteFingerprint {
+    fn feature_level(&self) -> u32 {
+        PIPELINES_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let at_us = state.time_us;
+        let schedule = state.schedule_mut(&self.key)?;
+        if !schedule.check.is_open || schedule.check.run != Some(self.run) {
+            return Ok(Vec::new());
+        }
+        schedule.check.is_open = false;
+        let Some(found) = &self.fingerprint else {
+            schedule.check.failures += 1;
+            return Ok(vec![Event::ScheduleChanged]);
+        };
+        schedule.check.failures = 0;
+        // A change that cannot start a run now is left for the next check to find.
+        if schedule.paused.is_none() && !schedule.would_refuse() {
+            let known = schedule.check.fingerprint.replace(found.clone());
+            if known.is_some_and(|known| known != *found) {
+                let cause = "the data has changed".to_owned();
+                schedule.trigger(Due { at_us, cause });
+            }
+        }
+        Ok(vec![Event::ScheduleChanged])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.key.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("run", &self.run.to_string())
+            .with("fingerprint", &self.fingerprint)
+    }
+}

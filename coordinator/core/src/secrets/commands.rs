@@ -1,0 +1,53 @@
+//! Commands that set and remove secrets.
+
+use crate::state::{Applied, Event, Outcome, State};
+use platform_spec::{SECRETS_LEVEL, TenantName};
+use serde::{Deserialize, Serialize};
+
+/// Store a secret of a tenant, or replace the one of its name.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetSecret {
+    /// Tenant.
+    pub tenant: TenantName,
+    /// Its name.
+    pub name: String,
+    /// Its value, sealed by the coordinator that was told it.
+    pub sealed: Vec<u8>,
+}
+
+impl Applied for SetSecret {
+    fn feature_level(&self) -> u32 {
+        SECRETS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+        state.set_secret(&self.tenant, &self.name, &self.sealed, actor)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("{}/{}", self.tenant, self.name)
+    }
+}
+
+/// Delete a secret.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RemoveSecret {
+    /// Tenant.
+    pub tenant: TenantName,
+    /// Its name.
+    pub name: String,
+}
+
+impl Applied for RemoveSecret {
+    fn feature_level(&self) -> u32 {
+        SECRETS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.remove_secret(&self.tenant, &self.name)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("{}/{}", self.tenant, self.name)
+    }
+}

@@ -1,0 +1,86 @@
+//! Commands that set a pool or the policy.
+
+use crate::audit::{Record, changes};
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::policy::{HealthPolicy, Policy, PoolOrder};
+use platform_spec::{
+    DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL, PoolName,
+};
+use serde::{Deserialize, Serialize};
+
+/// Create or change a pool.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetPool {
+    /// Pool.
+    pub pool: PoolName,
+    /// New description.
+    pub description: Option<String>,
+    /// How a tenant's waiting runs of one priority are ordered; absent: as before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<PoolOrder>,
+    /// How long a run may wait before it goes first whatever the order; absent: as before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_bound_ms: Option<u64>,
+    /// `Some(true)`: must exist already; `Some(false)`: must not.
+    pub must_exist: Option<bool>,
+}
+
+impl Applied for SetPool {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.set_pool(self)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.pool.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("description", &self.description)
+            .with("order", &self.order)
+            .with("age_bound_ms", &self.age_bound_ms)
+    }
+}
+
+/// Replace the policy; its `version` must be the one in force.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetPolicy {
+    /// New policy.
+    pub policy: Box<Policy>,
+}
+
+impl Applied for SetPolicy {
+    fn feature_level(&self) -> u32 {
+        let own = if !self.policy.time_zone.is_utc() || !self.policy.finance.is_default() {
+            PEOPLE_LEVEL
+        } else if !self.policy.package_indexes.is_empty() {
+            PACKAGE_INDEXES_LEVEL
+        } else if self.policy.default_image.is_some() {
+            DEFAULT_IMAGE_LEVEL
+        } else if self.policy.health != HealthPolicy::default() {
+            HEALTH_LEVEL
+        } else {
+            1
+        };
+        own.max(self.policy.runs.feature_level())
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.set_policy(&self.policy)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        "policy".to_owned()
+    }
+
+    fn record(&self, state: &State) -> Record {
+        // A zone has hundreds of offsets. Its name and their number say what changed.
+        let [before, after] = [state.policy(), &*self.policy].map(|policy| {
+            let mut policy = policy.clone();
+            let offsets = std::mem::take(&mut policy.time_zone.offsets);
+            (policy, offsets)
+        });
+        let offsets = (before.1 != after.1).then_some(after.1.len());
+        changes(&before.0, &after.0).with("time_zone_offsets", &offsets)
+    }
+}

@@ -1,0 +1,216 @@
+//! Validates and sets pools and the policy.
+
+use super::commands::SetPool;
+use crate::costs::validation;
+use crate::idle::check_idle_policy;
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::policy::{Policy, Pool, ScheduledPrice};
+use coordinator_admission::runs::{self, priorities, unknown_pool};
+use coordinator_admission::{Refusal, RefusalKind, ensure, releases};
+use platform_spec::is_name;
+use std::collections::BTreeMap;
+
+const LONGEST_DESCRIPTION: usize = 500;
+/// A day: a run that may hold borrowed devices for longer than that has taken them.
+const LONGEST_MINIMUM_RUN_MS: u64 = 24 * 3_600 * 1000;
+/// 30 days: a run that waits for longer than that is not helped by devices that are kept.
+const LONGEST_RESERVATION_AFTER_MS: u64 = 30 * 24 * 3_600 * 1000;
+/// A year: what was used before that is history.
+const LONGEST_HALF_LIFE_MS: u64 = 365 * 24 * 3_600 * 1000;
+/// What is forgotten within a minute is not remembered.
+const SHORTEST_HALF_LIFE_MS: u64 = 60 * 1000;
+/// A day: a run that waits longer is submitted again.
+const LONGEST_RETRY_WAIT_MS: u64 = 24 * 3_600 * 1000;
+/// Taken for the smallest device while none has joined: the largest of today have 288 GB.
+const LARGEST_DEVICE_MIB: u64 = 288 * 1024;
+
+/// An order that lets a run wait for longer than a year has no bound.
+const LONGEST_AGE_BOUND_MS: u64 = 365 * 24 * 3_600 * 1000;
+const SHORTEST_AGE_BOUND_MS: u64 = 1000;
+
+impl State {
+    pub(super) fn set_pool(&mut self, change: &SetPool) -> Outcome {
+        let name = &change.pool;
+        let exists = self.pools.contains_key(name);
+        match change.must_exist {
+            Some(true) if !exists => return Err(unknown_pool(name.as_str(), &self.pools)),
+            Some(false) if exists => {
+                return Err(Refusal::new(
+                    RefusalKind::Conflict,
+                    format!("pool {name} exists already"),
+                )
+                .hint(format!("change it with: platform pools set {name}")));
+            }
+            _ => {}
+        }
+        if let Some(text) = &change.description
+            && (text.len() > LONGEST_DESCRIPTION || text.chars().any(char::is_control))
+        {
+            return Err(Refusal::invalid(
+                "the description is too long or holds control characters",
+            )
+            .allowed(format!("up to {LONGEST_DESCRIPTION} bytes of text")));
+        }
+        if let Some(bound_ms) = change.age_bound_ms
+            && !(SHORTEST_AGE_BOUND_MS..=LONGEST_AGE_BOUND_MS).contains(&bound_ms)
+        {
+            return Err(Refusal::invalid(format!(
+                "an age bound of {} s is out of range",
+                bound_ms / 1000
+            ))
+            .allowed("1 s to 365 d")
+            .hint("for runs as they were submitted, use: --order fifo"));
+        }
+        let pool = self
+            .pools
+            .entry(name.clone())
+            .or_insert_with(|| Pool::new(name.clone()));
+        if let Some(text) = &change.description {
+            pool.description.clone_from(text);
+        }
+        let before = (pool.order, pool.age_bound_ms);
+        pool.order = change.order.unwrap_or(pool.order);
+        pool.age_bound_ms = change.age_bound_ms.unwrap_or(pool.age_bound_ms);
+        if before != (pool.order, pool.age_bound_ms) {
+            self.order_anew(name);
+        }
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    pub(super) fn set_policy(&mut self, policy: &Policy) -> Outcome {
+        let scheduled_prices = self.check_policy(policy)?;
+        self.pace_recent(policy.fair_share_half_life_ms);
+        let is_new_calendar = self.policy.time_zone != policy.time_zone;
+        self.policy = Policy {
+            version: self.policy.version + 1,
+            scheduled_prices,
+            ..policy.clone()
+        };
+        self.charge_live_grants(self.time_us);
+        if is_new_calendar {
+            self.recount_budgets(|_| true);
+        }
+        self.recount_memory();
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    /// Whether a policy may take the place of the one in force, with its prices to come in order; the same check answers a
+    /// dry run.
+    pub fn check_policy(&self, policy: &Policy) -> Result<Vec<ScheduledPrice>, Refusal> {
+        if policy.version != self.policy.version {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!(
+                    "the change is of policy version {}, and version {} is in force",
+                    policy.version, self.policy.version
+                ),
+            )
+            .hint("read it again with: platform policy show"));
+        }
+        for key in policy.required_tags.keys() {
+            ensure(is_name(key), || {
+                Refusal::invalid(format!("tag key {key:?} is not valid")).allowed(
+                    "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
+                )
+            })?;
+        }
+        let is_pattern = |pattern: &str| {
+            let stem = pattern.strip_suffix('*').unwrap_or(pattern);
+            pattern == "*" || is_name(stem)
+        };
+        for (caps, of_all) in [
+            (&policy.gpu_memory_caps_mib, ""),
+            (&policy.gpu_memory_cap_sums_mib, " in sum"),
+        ] {
+            for (pattern, cap) in caps {
+                ensure(is_pattern(pattern) && *cap > 0, || {
+                    let wrong = format!("GPU-memory cap {pattern}={cap} MiB{of_all} is not valid");
+                    Refusal::invalid(wrong).allowed("a model name or prefix*, and more than 0 MiB")
+                })?;
+            }
+        }
+        for pattern in policy.health.responses.keys() {
+            ensure(is_pattern(pattern), || {
+                Refusal::invalid(format!("{pattern:?} names no fault"))
+                    .allowed("a fault as in platform nodes show, or prefix*")
+            })?;
+        }
+        self.check_gpu_memory_reserve(policy.gpu_memory_reserve_mib)?;
+        let currency = &policy.currency;
+        let is_code = currency.len() == 3 && currency.bytes().all(|byte| byte.is_ascii_uppercase());
+        ensure(is_code, || {
+            Refusal::invalid(format!("currency {currency:?} is not valid"))
+                .allowed("three capital letters, as in EUR")
+        })?;
+        ensure(policy.minimum_run_ms <= LONGEST_MINIMUM_RUN_MS, || {
+            let seconds = policy.minimum_run_ms / 1000;
+            let wrong =
+                format!("a minimum run time of {seconds} s before preemption is out of range");
+            Refusal::invalid(wrong).allowed("0 s to 24 h")
+        })?;
+        ensure(
+            policy.reservation_after_ms <= LONGEST_RESERVATION_AFTER_MS,
+            || {
+                let seconds = policy.reservation_after_ms / 1000;
+                let wrong =
+                    format!("a wait of {seconds} s before devices are kept is out of range");
+                Refusal::invalid(wrong).allowed("0 s to 30 d")
+            },
+        )?;
+        let half_life_ms = policy.fair_share_half_life_ms;
+        let half_lives_ms = SHORTEST_HALF_LIFE_MS..=LONGEST_HALF_LIFE_MS;
+        ensure(
+            half_life_ms == 0 || half_lives_ms.contains(&half_life_ms),
+            || {
+                let wrong = format!(
+                    "a half-life of {half_life_ms} ms for what tenants held is out of range"
+                );
+                Refusal::invalid(wrong)
+                    .allowed("1 min to 365 d, or 0 to count only what is held now")
+            },
+        )?;
+        let scheduled_prices = self.check_scheduled_prices(policy)?;
+        let retry = &policy.retry;
+        let waits_ms = retry.first_wait_ms..=LONGEST_RETRY_WAIT_MS;
+        ensure(waits_ms.contains(&retry.longest_wait_ms), || {
+            Refusal::invalid(format!(
+                "a wait of {} ms, at the longest {} ms, before a retry is out of range",
+                retry.first_wait_ms, retry.longest_wait_ms
+            ))
+            .allowed("0 s to 24 h, and the longest no shorter than the first")
+        })?;
+        check_idle_policy(&policy.idle)?;
+        priorities::check_classes(policy, &self.tenants)?;
+        validation::check(policy, &self.tenants)?;
+        releases::check_policy(&policy.serving)?;
+        if let Some(image) = &policy.default_image {
+            runs::check_image(image)?;
+        }
+        let mut indexes = policy.package_indexes.iter();
+        indexes.try_for_each(|(packages, url)| runs::check_package_index(packages, url))?;
+        let runs = policy.runs.check();
+        runs.map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+        Ok(scheduled_prices)
+    }
+
+    /// A reserve leaves at least half of the smallest device. One that is in force stays, whatever joined since.
+    fn check_gpu_memory_reserve(&self, reserve_mib: u64) -> Result<(), Refusal> {
+        let makes = self.makes().values().flat_map(BTreeMap::keys);
+        let smallest_mib = makes
+            .flat_map(|make| &make.devices)
+            .map(|device| device.memory_mib)
+            .filter(|memory_mib| *memory_mib > 0)
+            .min()
+            .unwrap_or(LARGEST_DEVICE_MIB);
+        let most_mib = smallest_mib / 2;
+        if reserve_mib == self.policy.gpu_memory_reserve_mib || reserve_mib <= most_mib {
+            return Ok(());
+        }
+        Err(Refusal::invalid(format!(
+            "a reserve of {reserve_mib} MiB of each shared GPU's memory is out of range"
+        ))
+        .allowed(format!(
+            "0 to {most_mib}M, half of what the smallest GPU has"
+        )))
+    }
+}

@@ -1,0 +1,7 @@
+//! Single sign-on accounts and settings.
+
+pub(crate) mod commands;
+mod rules;
+mod types;
+
+pub use types::*;

@@ -1,0 +1,405 @@
+//! Accounts of people who sign on through the provider, and how their tokens follow what the provider says.
+//!
+//! The user name of an account is unique across tenants, because a change of groups can move its owner to any tenant.
+//! So every token with that name belongs to the account, and ends with its access.
+
+use super::commands::{LinkAccount, RenewAccount, SetSignOn, SignOn};
+use super::types::{Account, Profile, SignOnSettings};
+use crate::access::Token;
+use crate::state::{Event, Outcome, State};
+use coordinator_admission::policy::Role;
+use coordinator_admission::{Refusal, RefusalKind, ensure};
+use platform_spec::{TenantName, UserName, without_tenant};
+use std::collections::{BTreeMap, BTreeSet};
+
+const DAY_US: u64 = 24 * 3_600 * 1_000_000;
+/// After this a person signs on again, so that a token on a forgotten machine does not live for ever.
+const SESSION_US: u64 = 30 * DAY_US;
+/// How long schedules and runs keep the role of an owner whom the provider has neither confirmed nor refused. Other users'
+/// tokens last as long by default.
+const UNCONFIRMED_US: u64 = 90 * DAY_US;
+/// Tokens from sign-ons that one person holds at a time. A further sign-on removes the oldest.
+const MOST_SESSIONS: usize = 50;
+const MOST_GROUP_RULES: usize = 1_000;
+/// OpenID Connect allows no longer subject, and no provider has longer names of groups or claims.
+const LONGEST_NAME_BYTES: usize = 255;
+const SHORTEST_TOKEN_LIFE_MS: u64 = 2_000;
+const LONGEST_TOKEN_LIFE_MS: u64 = 24 * 3_600 * 1000;
+
+impl Account {
+    /// Whether the person's access includes what this token allows.
+    fn covers(&self, token: &Token) -> bool {
+        let in_tenant = self.tenant == token.tenant || self.role == Role::PlatformAdmin;
+        let needed = match token.role {
+            Role::Invitation => Role::TenantAdmin,
+            role => role,
+        };
+        self.active && in_tenant && self.role.includes(needed)
+    }
+
+    fn confirm(&mut self, profile: &Profile, now_us: u64) {
+        self.email.clone_from(&profile.email);
+        self.name.clone_from(&profile.name);
+        self.groups.clone_from(&profile.groups);
+        self.confirmed_us = now_us;
+    }
+}
+
+fn check_name(what: &str, text: &str) -> Result<(), Refusal> {
+    let fits = (1..=LONGEST_NAME_BYTES).contains(&text.len());
+    ensure(fits && !text.chars().any(char::is_control), || {
+        Refusal::invalid(format!("{what} {text:?} is not valid"))
+            .allowed(format!("1 to {LONGEST_NAME_BYTES} bytes of text"))
+    })
+}
+
+fn conflict(message: String) -> Refusal {
+    Refusal::new(RefusalKind::Conflict, message)
+}
+
+impl State {
+    /// Everybody who has signed on, by user name.
+    pub fn accounts(&self) -> impl Iterator<Item = &Account> {
+        self.directory.accounts.values()
+    }
+
+    /// The account with this user name.
+    pub fn account(&self, user: &UserName) -> Result<&Account, Refusal> {
+        self.directory.accounts.get(user).ok_or_else(|| {
+            Refusal::new(RefusalKind::NotFound, format!("{user} has never signed on"))
+                .hint("see who has with: platform sign-on accounts")
+        })
+    }
+
+    /// The settings of sign-on, unless it is off.
+    pub fn sign_on_settings(&self) -> Result<&SignOnSettings, Refusal> {
+        self.directory.settings.as_ref().ok_or_else(|| {
+            conflict("this platform has no sign-on provider".to_owned())
+                .hint("a platform administrator sets one with: platform sign-on set")
+        })
+    }
+
+    /// The client secret, sealed.
+    pub fn sealed_client_secret(&self) -> Option<&[u8]> {
+        self.directory.sealed_secret.as_deref()
+    }
+
+    /// When the token with this id was last used, as far as the log knows.
+    pub fn last_use_us(&self, token: &str) -> Option<u64> {
+        self.token_uses.get(token).copied()
+    }
+
+    /// The role of a user in a tenant, for what acts in their name while they are absent: runs and schedules.
+    pub fn role_of(&self, user: &UserName, tenant: &TenantName, now_us: u64) -> Option<Role> {
+        self.role_by(user, tenant, now_us, &|token| self.is_valid(token, now_us))
+    }
+
+    /// The role of a user by their account, or else by those of their tokens that `counts` accepts.
+    pub(crate) fn role_by(
+        &self,
+        user: &UserName,
+        tenant: &TenantName,
+        now_us: u64,
+        counts: &dyn Fn(&Token) -> bool,
+    ) -> Option<Role> {
+        // The account decides and not its tokens, which are short and expire while the provider is unreachable.
+        if let Some(account) = self.directory.accounts.get(user) {
+            let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_US);
+            let in_tenant = account.tenant == *tenant || account.role == Role::PlatformAdmin;
+            return (account.active && is_current && in_tenant).then_some(account.role);
+        }
+        // A platform administrator acts in every tenant, except one that has or had its own user of the same name.
+        let is_member = self.has_user(user, tenant);
+        let tokens = self.tokens_of(user).filter(|token| match is_member {
+            true => token.tenant == *tenant,
+            false => token.role == Role::PlatformAdmin,
+        });
+        let valid = tokens.filter(|token| counts(token));
+        valid.map(|token| token.role).max()
+    }
+
+    /// Whether the tenant has a token of this user, valid or not.
+    pub(crate) fn has_user(&self, user: &UserName, tenant: &TenantName) -> bool {
+        self.tokens_of(user).any(|token| token.tenant == *tenant)
+    }
+
+    /// The tokens with this user name in all tenants, valid or not.
+    pub fn tokens_of<'a>(&'a self, user: &'a UserName) -> impl Iterator<Item = &'a Token> {
+        let tokens = self.tokens.values();
+        tokens.filter(move |token| token.user == *user && token.role.is_a_users())
+    }
+
+    /// Refuses a token in the name of an account that would allow more than the provider's groups do.
+    pub(crate) fn check_token_of_account(&self, token: &Token) -> Result<(), Refusal> {
+        let user = &token.user;
+        // The token in the coordinator's own folder has no end. It is the way in when sign-on is broken.
+        if !token.role.is_a_users() || token.expires_us.is_none() {
+            return Ok(());
+        }
+        let account = self.directory.accounts.get(user);
+        let is_covered = account.is_some_and(|account| account.covers(token));
+        ensure(is_covered || !self.directory.has_name(user), || {
+            conflict(format!(
+                "{user} signs on through the provider, which does not make them {} in {}",
+                token.role.as_str(),
+                token.tenant
+            ))
+            .hint("change their groups at the provider; give a machine a user name of its own")
+        })
+    }
+
+    /// Whether the settings may be changed like this. A dry run uses the same check.
+    pub fn check_sign_on(&self, change: &SetSignOn) -> Result<(), Refusal> {
+        ensure(change.policy_version == self.policy.version, || {
+            conflict(format!("the policy is at version {}", self.policy.version))
+                .hint("look again with: platform sign-on show")
+        })?;
+        let Some(settings) = &change.settings else {
+            return Ok(());
+        };
+        check_name("client id", &settings.client_id)?;
+        check_name("claim", &settings.user_claim)?;
+        check_name("claim", &settings.groups_claim)?;
+        check_name("scopes", &format!("openid {}", settings.scopes.join(" ")))?;
+        check_name("parameter", &format!("prompt={}", settings.prompt))?;
+        let life_ms = settings.token_life_ms;
+        let lives = SHORTEST_TOKEN_LIFE_MS..=LONGEST_TOKEN_LIFE_MS;
+        ensure(lives.contains(&life_ms), || {
+            let seconds = life_ms / 1000;
+            Refusal::invalid(format!("a token life of {seconds} s is out of range"))
+                .allowed("2 s to 24 h")
+        })?;
+        let rules = settings.groups.len();
+        ensure((1..=MOST_GROUP_RULES).contains(&rules), || {
+            Refusal::invalid(format!("{rules} groups are mapped"))
+                .allowed(format!("1 to {MOST_GROUP_RULES}"))
+                .hint("map one with: --group GROUP=TENANT:ROLE")
+        })?;
+        for (place, rule) in settings.groups.iter().enumerate() {
+            let group = &rule.group;
+            check_name("group", group)?;
+            self.surroundings(&rule.tenant)?;
+            ensure(rule.role.is_a_users(), || {
+                Refusal::invalid(format!("role {} is not for people", rule.role.as_str()))
+                    .allowed("viewer, member, tenant-admin, platform-admin")
+            })?;
+            let mut earlier = settings.groups[..place].iter();
+            ensure(earlier.all(|other| other.group != *group), || {
+                Refusal::invalid(format!("group {group:?} is mapped twice"))
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_sign_on(&mut self, change: &SetSignOn) -> Outcome {
+        self.check_sign_on(change)?;
+        let before = self.directory.settings.as_ref().map(|one| &one.issuer);
+        if before != change.settings.as_ref().map(|one| &one.issuer) {
+            self.directory.links.clear();
+        }
+        self.directory.settings = change.settings.as_deref().cloned();
+        self.directory.sealed_secret = change.sealed_secret.clone();
+        self.policy.version += 1;
+        let active = self.accounts().filter(|account| account.active);
+        let users: Vec<UserName> = active.map(|account| account.user.clone()).collect();
+        for user in &users {
+            self.align_tokens(user);
+        }
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    /// The user name for a subject: the one that they have, or else the one that the provider suggests, if it is free.
+    pub(super) fn name_for(&self, subject: &str, suggested: &str) -> Result<UserName, Refusal> {
+        if let Some(user) = self.directory.user_of(subject) {
+            return Ok(user.clone());
+        }
+        let hint = format!(
+            "a platform administrator can assign a name to your subject {subject:?}: platform sign-on link USER SUBJECT"
+        );
+        let user = UserName::new(suggested).map_err(|error| {
+            Refusal::refused(error.to_string())
+                .allowed(error.allowed)
+                .hint(&hint)
+        })?;
+        let mut tokens = self.tokens.values();
+        let is_taken = self.directory.has_name(&user) || tokens.any(|token| token.user == user);
+        ensure(!is_taken, || {
+            conflict(format!("the platform has a user {user} already")).hint(&hint)
+        })?;
+        Ok(user)
+    }
+
+    pub(super) fn sign_on(&mut self, login: &SignOn) -> Outcome {
+        let (profile, now_us) = (&login.profile, self.time_us);
+        let settings = self.sign_on_settings()?;
+        ensure(settings.issuer == login.issuer, || {
+            conflict("the provider was changed during the login".to_owned()).hint("log in again")
+        })?;
+        check_name("subject", &profile.subject)?;
+        let rule = settings.rule_for(&profile.groups).cloned().ok_or_else(|| {
+            let groups: Vec<&str> = profile.groups.iter().map(String::as_str).take(20).collect();
+            Refusal::refused(format!(
+                "none of your groups gives access to the platform; the provider's claim {:?} lists {groups:?}",
+                settings.groups_claim
+            ))
+            .hint("ask a platform administrator to map one: platform sign-on set --group GROUP=TENANT:ROLE")
+        })?;
+        let user = self.name_for(&profile.subject, &login.suggested_name)?;
+        self.directory.links.remove(&user);
+        let account = self.directory.accounts.entry(user.clone());
+        let account = account.or_insert_with(|| Account {
+            user: user.clone(),
+            issuer: login.issuer.clone(),
+            subject: profile.subject.clone(),
+            email: None,
+            name: None,
+            groups: BTreeSet::new(),
+            tenant: rule.tenant.clone(),
+            role: rule.role,
+            first_us: now_us,
+            last_us: now_us,
+            confirmed_us: now_us,
+            active: true,
+            sealed_refresh: None,
+            sessions: BTreeMap::new(),
+        });
+        account.confirm(profile, now_us);
+        account.last_us = now_us;
+        account.active = true;
+        // Some providers send a refresh token only at the first consent.
+        if login.sealed_refresh.is_some() {
+            account.sealed_refresh.clone_from(&login.sealed_refresh);
+        }
+        // Remove ended tokens, or the state would grow with every sign-on.
+        let oldest = account.sessions.iter().min_by_key(|(_, end_us)| **end_us);
+        let surplus = oldest.filter(|_| account.sessions.len() >= MOST_SESSIONS);
+        let surplus = surplus.map(|(hash, _)| hash.clone());
+        account.sessions.retain(|hash, end_us| {
+            let is_revoked = self.tokens.get(hash).is_none_or(|token| token.revoked);
+            let stays = !is_revoked && *end_us > now_us && surplus.as_ref() != Some(hash);
+            if !stays && let Some(token) = self.tokens.remove(hash) {
+                self.token_uses.remove(&token.id);
+            }
+            stays
+        });
+        let end_us = now_us.saturating_add(SESSION_US);
+        account.sessions.insert(login.hash.clone(), end_us);
+        let token = Token {
+            id: login.token.clone(),
+            user: user.clone(),
+            tenant: rule.tenant,
+            role: rule.role,
+            created_us: now_us,
+            expires_us: Some(now_us),
+            revoked: false,
+            created_by: None,
+            grantor: None,
+        };
+        self.tokens.insert(login.hash.clone(), token);
+        self.align_tokens(&user);
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    /// The account, unless it has changed since the leader read it to ask the provider.
+    fn account_as_read(
+        &mut self,
+        user: &UserName,
+        confirmed_us: u64,
+    ) -> Result<&mut Account, Refusal> {
+        let account = self.directory.accounts.get_mut(user);
+        let account = account.filter(|one| one.active && one.confirmed_us == confirmed_us);
+        account.ok_or_else(|| conflict(format!("the account of {user} has changed meanwhile")))
+    }
+
+    pub(super) fn renew_account(&mut self, renewal: &RenewAccount) -> Outcome {
+        let now_us = self.time_us;
+        let account = self.account_as_read(&renewal.user, renewal.confirmed_us)?;
+        if renewal.sealed_refresh.is_some() {
+            account.sealed_refresh.clone_from(&renewal.sealed_refresh);
+        }
+        if let Some(profile) = &renewal.profile {
+            account.confirm(profile, now_us);
+            self.align_tokens(&renewal.user);
+        }
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    pub(crate) fn end_access(&mut self, user: &UserName, confirmed_us: Option<u64>) -> Outcome {
+        let account = self.account(user)?;
+        if !account.active {
+            return Ok(Vec::new());
+        }
+        let confirmed_us = confirmed_us.unwrap_or(account.confirmed_us);
+        self.account_as_read(user, confirmed_us)?.active = false;
+        self.align_tokens(user);
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    /// Whether a name may be assigned to a subject. A dry run uses the same check.
+    pub fn check_link(&self, link: &LinkAccount) -> Result<(), Refusal> {
+        let LinkAccount { user, subject } = link;
+        self.sign_on_settings()?;
+        check_name("subject", subject)?;
+        let named = self.directory.user_of(subject);
+        if let Some(name) = named.filter(|name| self.directory.accounts.contains_key(*name)) {
+            return Err(conflict(format!(
+                "subject {subject:?} signs on as {name} already"
+            )));
+        }
+        let mut tenants = self.tokens_of(user).map(|token| &token.tenant);
+        let first = tenants.next();
+        let is_one_person = tenants.all(|tenant| Some(tenant) == first);
+        ensure(is_one_person || self.account(user).is_ok(), || {
+            conflict(format!("several tenants have a user {user}"))
+                .hint("assign a new name: a person who signs on needs one that nobody else has")
+        })
+    }
+
+    pub(super) fn link_account(&mut self, link: &LinkAccount) -> Outcome {
+        self.check_link(link)?;
+        let issuer = self.sign_on_settings()?.issuer.clone();
+        let LinkAccount { user, subject } = link;
+        self.directory.links.retain(|_, linked| linked != subject);
+        if let Some(account) = self.directory.accounts.get_mut(user) {
+            account.issuer = issuer;
+            account.subject.clone_from(subject);
+            account.active = false;
+            self.align_tokens(user);
+        } else {
+            self.directory.links.insert(user.clone(), subject.clone());
+        }
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    /// Derives tenant and role of an account from its groups, and brings its tokens and invitations in line with them.
+    fn align_tokens(&mut self, user: &UserName) {
+        let Some(account) = self.directory.accounts.get_mut(user) else {
+            return;
+        };
+        let settings = self.directory.settings.as_ref();
+        let former_tenant = account.tenant.clone();
+        account.follow(settings);
+        self.notifications
+            .move_channels(user, &former_tenant, &account.tenant);
+        let life_us = settings.map_or(0, |settings| settings.token_life_ms * 1000);
+        let valid_until_us = account.confirmed_us.saturating_add(life_us);
+        let actor = format!("user:{user}");
+        for (hash, token) in self.tokens.iter_mut().filter(|(_, token)| !token.revoked) {
+            if let Some(end_us) = account.sessions.get(hash).filter(|_| account.active) {
+                (token.tenant, token.role) = (account.tenant.clone(), account.role);
+                token.expires_us = Some(valid_until_us.min(*end_us));
+            } else if token.role == Role::Invitation {
+                // Whoever made an invitation could come back by it. A tenant's administrator invites to tenants below, too.
+                let is_theirs = token.created_by.as_deref().map(without_tenant) == Some(&actor);
+                let below = || self.tenants.all_below(&account.tenant);
+                let administers = account.active && account.role == Role::TenantAdmin;
+                token.revoked = is_theirs
+                    && !account.covers(token)
+                    && !(administers && below().contains(&token.tenant));
+            } else if token.user == *user && token.role.is_a_users() {
+                token.revoked = token.expires_us.is_some() && !account.covers(token);
+            }
+        }
+        self.revoke_orphans(user);
+    }
+}

@@ -1,0 +1,68 @@
+//! Applies one log entry: timers, idempotency, the command, its consequences and the audit entry.
+
+use super::data::State;
+use super::event::Event;
+use crate::audit::{self, legacy};
+use crate::commands::Entry;
+use platform_spec::without_tenant;
+
+/// How long a repeated idempotency key gives the first answer: a client retries for minutes, an
+/// offline one for hours.
+pub const IDEMPOTENCY_WINDOW_US: u64 = 24 * 3_600 * 1_000_000;
+
+impl State {
+    /// Applies the log entry at `index`. Pure and total.
+    pub fn apply(&mut self, index: u64, entry: &Entry) -> Vec<Event> {
+        self.index = index;
+        self.time_us = self.time_us.max(entry.stamp_us);
+        self.bring_prices_into_effect();
+        self.settle_budgets(self.time_us);
+        self.release_held();
+        self.forget_old_answers();
+        self.pass_age_bounds();
+        let key_of = |actor: &str| {
+            let key = entry.idempotency_key.as_ref()?;
+            Some(format!("{actor}\n{key}"))
+        };
+        let key = key_of(&entry.actor);
+        // What was asked first before actors named their tenant was answered under the shorter name.
+        let mut keys = [key.clone(), key_of(without_tenant(&entry.actor))]
+            .into_iter()
+            .flatten();
+        if let Some(answer) = keys.find_map(|key| self.answered.get(&key)) {
+            return answer.clone();
+        }
+        let command = &entry.command;
+        let record = self.audits_records().then(|| command.record(self));
+        match command.apply(self, &entry.actor) {
+            Err(refusal) => vec![Event::Rejected { refusal }],
+            Ok(mut events) => {
+                self.follow_pipelines(&mut events);
+                self.follow_runs(&mut events);
+                self.notify_of_ends(&events);
+                self.follow_finance(&events);
+                if events.iter().any(Event::is_change) {
+                    let detail =
+                        record.map_or_else(|| legacy::detail(command), audit::Record::into_text);
+                    let subject = command.subject(&events);
+                    self.push_audit(&entry.actor, command.action(), subject, detail);
+                }
+                if let Some(key) = key {
+                    self.answered_order.push_back((self.time_us, key.clone()));
+                    self.answered.insert(key, events.clone());
+                }
+                events
+            }
+        }
+    }
+
+    fn forget_old_answers(&mut self) {
+        while let Some((at_us, _)) = self.answered_order.front()
+            && at_us.saturating_add(IDEMPOTENCY_WINDOW_US) < self.time_us
+        {
+            if let Some((_, key)) = self.answered_order.pop_front() {
+                self.answered.remove(&key);
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Rebuilds the derived indexes from the stored state.
+
+use super::data::State;
+use super::derived::note_stoppable;
+use crate::queues::Queues;
+use crate::quotas::{ModelUse, live_grants};
+use crate::runs::{Attempt, DeviceGrant, RunPhase};
+use coordinator_admission::workload::Submission;
+use platform_spec::{PoolName, RunId, TenantName};
+
+impl State {
+    /// Makes everything derived anew, as after reading a snapshot.
+    pub(crate) fn reindex(&mut self) {
+        self.recount_nodes();
+        self.budgets.reindex();
+        self.pipelines.reindex();
+        self.derived.queues = Queues::default();
+        self.retime();
+        self.derived.followers.clear();
+        self.derived.active.clear();
+        self.derived.stoppable.clear();
+        self.derived.stopping.clear();
+        self.derived.claimants.clear();
+        self.derived.used_milli.clear();
+        self.derived.stopping_milli.clear();
+        self.derived.model_use = ModelUse::default();
+        self.locate();
+        self.reindex_arrays();
+        let live: Vec<RunId> = self.live.iter().copied().collect();
+        for id in live {
+            let Some(run) = self.runs.get(&id).cloned() else {
+                continue;
+            };
+            match run.phase {
+                RunPhase::Held => {
+                    self.note_start_deadline(id);
+                    // Elements of an array are filed with it.
+                    if run.element.is_none() {
+                        self.file_under_awaited(Submission::Run(id), &run.spec);
+                    }
+                }
+                RunPhase::Queued => {
+                    self.enqueue(id);
+                    if run.has_claim {
+                        self.derived.claimants.insert(id);
+                    }
+                }
+                RunPhase::Active => {
+                    self.derived.active.insert(id);
+                    if let (Some(attempt), Some(pool)) = (run.last_attempt(), run.last_pool()) {
+                        let held = held_milli(attempt);
+                        self.count_use(&run.tenant, pool, held, true);
+                        self.count_models(&run.tenant, pool, live_grants(attempt), true);
+                        if attempt.stopping.is_some() {
+                            self.note_stopping(id, &run.tenant, pool, held);
+                        } else {
+                            note_stoppable(&mut self.derived.stoppable, &run, true);
+                        }
+                    }
+                }
+                RunPhase::Ended { .. } => {}
+            }
+        }
+        self.recount_memory();
+    }
+
+    /// A live attempt has been told to stop: what it holds is as good as given back.
+    pub(crate) fn note_stopping(
+        &mut self,
+        id: RunId,
+        tenant: &TenantName,
+        pool: &PoolName,
+        held_milli: u64,
+    ) {
+        if let Some(run) = self.runs.get(&id) {
+            note_stoppable(&mut self.derived.stoppable, run, false);
+        }
+        if self.derived.stopping.insert(id) {
+            self.count_stopping(tenant, pool, held_milli, true);
+            if self.tenants.is_metered_by_model(pool)
+                && let Some(attempt) = self.runs.get(&id).and_then(|run| run.last_attempt())
+            {
+                let grants: Vec<DeviceGrant> = live_grants(attempt).cloned().collect();
+                self.count_models_stopping(tenant, pool, &grants, true);
+            }
+        }
+    }
+}
+
+/// Thousandths of devices that the members of an attempt which have not ended hold.
+pub(crate) fn held_milli(attempt: &Attempt) -> u64 {
+    live_grants(attempt)
+        .map(|grant| u64::from(grant.share_milli))
+        .sum()
+}

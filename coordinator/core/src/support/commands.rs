@@ -1,0 +1,166 @@
+//! What the platform team arranges to support its users: buddies, the calendar, and requests for help.
+//!
+//! The text of a request and the counts of friction are in the tracking store. The state only numbers and audits requests.
+
+use super::types::Support;
+use crate::audit::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::{CalendarEntry, PEOPLE_LEVEL, RunId, UserName};
+use serde::{Deserialize, Serialize};
+
+/// Most entries of the calendar.
+const MOST_ENTRIES: usize = 200;
+
+impl State {
+    /// Buddies and the calendar.
+    pub fn support(&self) -> &Support {
+        &self.support
+    }
+}
+
+/// A change of [`Support`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeSupport {
+    /// A user volunteers as a buddy.
+    Volunteer(UserName),
+    /// A user stops being a volunteer, and anybody's buddy.
+    Withdraw(UserName),
+    /// Gives the first user the second as a buddy.
+    SetBuddy(UserName, UserName),
+    /// The same as the leader's proposal: void if the user has got a buddy since, or the volunteer has withdrawn.
+    AssignBuddy(UserName, UserName),
+    /// Adds an entry to the calendar.
+    AddEntry(Box<CalendarEntry>),
+    /// Removes the entry with this number.
+    RemoveEntry(u64),
+    /// Numbers a request for help, which may be about a run.
+    OpenRequest(Option<RunId>),
+    /// Audits that the request with this number is closed.
+    CloseRequest(u64),
+    /// Switches the counting of friction on or off.
+    Count(bool),
+}
+
+impl ChangeSupport {
+    pub(crate) fn action(&self) -> &'static str {
+        match self {
+            Self::Volunteer(_) => "buddy.volunteer",
+            Self::Withdraw(_) => "buddy.withdraw",
+            Self::SetBuddy(..) | Self::AssignBuddy(..) => "buddy.set",
+            Self::AddEntry(_) => "calendar.add",
+            Self::RemoveEntry(_) => "calendar.remove",
+            Self::OpenRequest(_) => "help.ask",
+            Self::CloseRequest(_) => "help.close",
+            Self::Count(true) => "friction.on",
+            Self::Count(false) => "friction.off",
+        }
+    }
+}
+
+fn unknown_entry(number: u64) -> Refusal {
+    Refusal::new(
+        RefusalKind::NotFound,
+        format!("the calendar has no event {number}"),
+    )
+    .hint("see the events with: platform calendar list --all")
+}
+
+impl Applied for ChangeSupport {
+    fn feature_level(&self) -> u32 {
+        PEOPLE_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        let (now_us, support) = (state.time_us, &mut state.support);
+        let mut number = 0;
+        match self {
+            Self::Volunteer(user) if support.volunteers.contains(user) => return Ok(Vec::new()),
+            Self::Volunteer(user) => support.volunteers.push(user.clone()),
+            Self::Withdraw(user) => {
+                let is_buddy = support.buddies.iter().any(|pair| pair.buddy == *user);
+                if !is_buddy && !support.volunteers.contains(user) {
+                    let message = format!("{user} is neither a volunteer nor a buddy");
+                    return Err(Refusal::new(RefusalKind::NotFound, message)
+                        .hint("see who is with: platform people buddy"));
+                }
+                support.volunteers.retain(|volunteer| volunteer != user);
+                support.buddies.retain(|pair| pair.buddy != *user);
+            }
+            Self::SetBuddy(user, buddy) | Self::AssignBuddy(user, buddy) if user == buddy => {
+                return Err(
+                    Refusal::invalid(format!("{user} cannot be their own buddy"))
+                        .allowed("another user"),
+                );
+            }
+            Self::AssignBuddy(user, buddy)
+                if support.buddy_of(user).is_some() || !support.volunteers.contains(buddy) =>
+            {
+                return Ok(Vec::new());
+            }
+            Self::SetBuddy(user, buddy) | Self::AssignBuddy(user, buddy) => {
+                support.pair(user, buddy, now_us)
+            }
+            Self::AddEntry(_) if support.calendar.len() >= MOST_ENTRIES => {
+                return Err(Refusal::refused(format!("the calendar has {MOST_ENTRIES} events already"))
+                    .hint("see the past ones with: platform calendar list --all; then: platform calendar remove ID"));
+            }
+            Self::AddEntry(entry) => {
+                support.last_entry += 1;
+                number = support.last_entry;
+                support.calendar.push((number, (**entry).clone()));
+            }
+            Self::RemoveEntry(removed) => {
+                let place = support
+                    .calendar
+                    .iter()
+                    .position(|(known, _)| known == removed);
+                (number, _) = support
+                    .calendar
+                    .remove(place.ok_or_else(|| unknown_entry(*removed))?);
+            }
+            Self::OpenRequest(_) => {
+                support.last_request += 1;
+                number = support.last_request;
+            }
+            Self::CloseRequest(closed) => number = *closed,
+            Self::Count(on) if *on != support.counting_off => return Ok(Vec::new()),
+            Self::Count(on) => (support.counting_off, support.counting_since_us) = (!on, now_us),
+        }
+        Ok(vec![Event::SupportChanged { number }])
+    }
+
+    fn subject(&self, events: &[Event]) -> String {
+        let number = match events.first() {
+            Some(Event::SupportChanged { number }) => *number,
+            _ => 0,
+        };
+        match self {
+            Self::Volunteer(user)
+            | Self::Withdraw(user)
+            | Self::SetBuddy(user, _)
+            | Self::AssignBuddy(user, _) => user.to_string(),
+            Self::AddEntry(_) | Self::RemoveEntry(_) => format!("event-{number}"),
+            Self::OpenRequest(_) | Self::CloseRequest(_) => format!("request-{number}"),
+            Self::Count(_) => "friction".to_owned(),
+        }
+    }
+
+    fn record(&self, _before: &State) -> Record {
+        let record = Record::default();
+        match self {
+            Self::SetBuddy(_, buddy) | Self::AssignBuddy(_, buddy) => {
+                record.with("buddy", buddy.as_str())
+            }
+            // The place is left out: the link to a meeting may hold its password.
+            Self::AddEntry(entry) => record
+                .with("kind", entry.kind.as_str())
+                .with("title", entry.title.as_str())
+                .with("start", entry.start.as_str())
+                .with("repeat", entry.repeat.map_or("", |repeat| repeat.as_str())),
+            Self::OpenRequest(Some(run)) => record.with("run", run.to_string().as_str()),
+            _ => record,
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Commands that create and change tenants.
+
+use crate::audit::Record;
+use crate::state::{Applied, Event, Outcome, State};
+use coordinator_admission::quotas::Exception;
+use platform_spec::{HARDWARE_LEVEL, SECRETS_LEVEL, TenantName};
+use serde::{Deserialize, Serialize};
+
+/// Create a tenant.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CreateTenant {
+    /// Tenant.
+    pub tenant: TenantName,
+    /// The tenant above it; absent: at the top.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<TenantName>,
+    /// Its part beside its siblings; absent: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u32>,
+}
+
+impl Applied for CreateTenant {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.create_tenant(&self.tenant, self.parent.as_ref(), self.weight)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.tenant.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("parent", &self.parent)
+            .with("weight", &self.weight)
+    }
+}
+
+/// Move a tenant in the tree, or change its weight.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetTenant {
+    /// Tenant.
+    pub tenant: TenantName,
+    /// Where it goes.
+    pub parent: ParentChange,
+    /// Its part beside its siblings; absent: as it is.
+    pub weight: Option<u32>,
+}
+
+impl Applied for SetTenant {
+    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+        state.set_tenant(&self.tenant, &self.parent, self.weight)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.tenant.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("parent", &self.parent)
+            .with("weight", &self.weight)
+    }
+}
+
+/// Allow the containers of a tenant something that others may not do, or take it back.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetException {
+    /// Tenant.
+    pub tenant: TenantName,
+    /// What.
+    pub exception: Exception,
+    /// Why; absent: no more.
+    pub reason: Option<String>,
+}
+
+impl Applied for SetException {
+    fn feature_level(&self) -> u32 {
+        match self.exception {
+            Exception::Infiniband => HARDWARE_LEVEL,
+            _ => SECRETS_LEVEL,
+        }
+    }
+
+    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+        state.set_exception(&self.tenant, self.exception, self.reason.as_deref(), actor)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.tenant.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("exception", self.exception.as_str())
+            .with("reason", &self.reason)
+    }
+}
+
+/// Where a tenant goes in the tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ParentChange {
+    /// It stays.
+    Keep,
+    /// To the top.
+    Top,
+    /// Under this tenant.
+    Under(TenantName),
+}

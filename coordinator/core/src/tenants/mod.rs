@@ -1,0 +1,4 @@
+//! Changes to the tenant hierarchy.
+
+pub(crate) mod commands;
+mod rules;

@@ -1,0 +1,12 @@
+//! Gives free capacity to waiting runs in fair-share order.
+
+mod defragmentation;
+mod device_models;
+mod fair_share;
+mod nominations;
+mod pass;
+mod tenant_order;
+
+pub(crate) use fair_share::{Phase, PlannedUse, Turn};
+pub(crate) use nominations::Awaited;
+pub(crate) use pass::Pass;

@@ -1,0 +1,45 @@
+//! Why a run waits for nodes that have yet to join: there is none at all, or none that could ever hold it.
+
+use super::waiting::{Tier, Waiting};
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{Refusal, runs};
+use coordinator_core::state::State;
+use platform_spec::TenantName;
+
+/// What a waiting run with this resolved spec lacks that no end of another run will bring. Looks at makes of nodes and
+/// not at each node, so that a list of runs can say it of every one.
+pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Option<Waiting> {
+    if state.nodes().is_empty() {
+        return Some(Waiting {
+            tier: Tier::WaitingForNodes,
+            summary: "no node has joined yet".to_owned(),
+            reasons: Vec::new(),
+            hint: Some(if state.cluster().coordinators.is_empty() {
+                "it starts once there is one: platform agent".to_owned()
+            } else {
+                "it starts once there is one, which an administrator adds with: platform cluster token --role agent --node NAME"
+                    .to_owned()
+            }),
+        });
+    }
+    let around = state.surroundings(tenant).ok()?;
+    let refusals = spec
+        .pools()
+        .map(|pool| runs::never_fits(around, &spec.in_pool(pool)));
+    // One pool that could hold it is enough.
+    let refusals: Vec<Refusal> = refusals.collect::<Option<_>>()?;
+    let refusal = refusals.into_iter().next()?;
+    let advice = match (refusal.allowed, refusal.hint) {
+        (Some(allowed), _) => format!("; allowed: {allowed}"),
+        (None, Some(hint)) => format!("; {hint}"),
+        (None, None) => String::new(),
+    };
+    Some(Waiting {
+        tier: Tier::WaitingForNodes,
+        summary: format!("no node here could ever hold it: {}", refusal.message),
+        reasons: Vec::new(),
+        hint: Some(format!(
+            "add a node that can, or stop it and submit it again{advice}"
+        )),
+    })
+}

@@ -1,0 +1,12 @@
+//! Explains why a run is waiting.
+
+mod fallback_pools;
+mod held;
+pub mod missing_nodes;
+mod order;
+mod reasons;
+mod reserved;
+mod waiting;
+
+pub use reasons::{explain, explain_spec, held, pool_with_room};
+pub use waiting::{Tier, Waiting};

@@ -1,0 +1,77 @@
+//! Whether a rank would fit a node if some or all of its runs were gone, and why it does not fit now.
+
+use coordinator_admission::runs::{Shortfall, fits};
+use coordinator_admission::workload::MemberDemand;
+use coordinator_core::nodes::{DeviceGrants, Node, fits_now};
+use coordinator_core::runs::Run;
+use std::collections::BTreeMap;
+
+/// Whether the demand would fit the node if nothing else ran there, on the devices that are fit.
+pub fn fits_empty(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
+    let is_fit = |position: usize| !node.devices[position].is_withheld;
+    fits(&node.description, demand, is_fit, 0, 0)
+}
+
+/// Whether the demand fits beside what is granted now, once these runs have left the node.
+pub fn fits_without(node: &Node, demand: &MemberDemand, gone: &[&Run]) -> bool {
+    let name = &node.description.name;
+    let members = gone.iter().flat_map(|run| run.live_members());
+    let (mut cpu_milli, mut memory_mib) = (node.cpu_reserved_milli, node.memory_reserved_mib);
+    for member in members.filter(|member| member.node == *name) {
+        cpu_milli = cpu_milli.saturating_sub(member.cpu_milli);
+        memory_mib = memory_mib.saturating_sub(member.memory_mib);
+    }
+    let is_free = |position: usize| {
+        let grants = &node.devices[position];
+        let mut staying = DeviceGrants {
+            holders: BTreeMap::new(),
+            ..*grants
+        };
+        for (key, grant) in &grants.holders {
+            if gone.iter().any(|run| run.id == key.run) {
+                staying.share_milli -= grant.share_milli;
+                staying.memory_mib -= grant.memory_mib;
+            }
+        }
+        let memory_mib = node.description.devices[position].memory_mib;
+        staying.fits(
+            demand.grant_on(memory_mib),
+            demand.memory_given_out(memory_mib),
+        )
+    };
+    fits(&node.description, demand, is_free, cpu_milli, memory_mib).is_ok()
+}
+
+/// [`fits_now`] for people: says so where nothing but the driver's reserve is in the way.
+pub fn explain_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
+    let verdict = fits_now(node, demand);
+    let without_reserve = || MemberDemand {
+        gpu_memory_reserve_mib: 0,
+        ..demand.clone()
+    };
+    if verdict.is_err()
+        && demand.gpu_memory_reserve_mib > 0
+        && fits_now(node, &without_reserve()).is_ok()
+    {
+        return Err(Shortfall::DriverReserve);
+    }
+    verdict
+}
+
+/// Whether the demand fits on the devices that are free and beside what is reserved, whatever the node
+/// holds now.
+pub fn fits_beside(
+    node: &Node,
+    demand: &MemberDemand,
+    is_free: impl Fn(usize) -> bool,
+    cpu_reserved_milli: u64,
+    memory_reserved_mib: u64,
+) -> Result<(), Shortfall> {
+    fits(
+        &node.description,
+        demand,
+        is_free,
+        cpu_reserved_milli,
+        memory_reserved_mib,
+    )
+}

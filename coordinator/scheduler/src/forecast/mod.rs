@@ -1,0 +1,15 @@
+//! Predicts start times and the effects of changes by planning on a copy of the state.
+
+mod holders;
+mod position;
+mod preview;
+mod start_time;
+mod suggestions;
+mod summary;
+
+pub use holders::{Holder, Until};
+pub use position::Position;
+pub use preview::{Start, preempted_by, start_of};
+pub use start_time::{Durations, Estimate, estimate};
+pub use suggestions::Change;
+pub use summary::{GivesWay, Outlook, outlook};

@@ -1,0 +1,261 @@
+//! Selects the best nodes and devices of an inventory for a run.
+
+use super::class::{FreeDevice, NodeState};
+use super::inventory::{Free, Inventory};
+use super::ranking::{ClassId, Rank, Ranking};
+use super::shape::Shape;
+use super::topology::{self, Gang};
+use super::valuation::{Needs, can_take};
+use coordinator_admission::NodeDescription;
+use coordinator_core::placement::MemberPlacement;
+use platform_spec::NodeName;
+
+/// Shapes that keep a ranking. One more than that, and all are ranked anew as they come.
+const MOST_RANKINGS: usize = 1_024;
+/// Near nodes looked at for one choice.
+const MOST_NEAR: usize = 64;
+
+impl Inventory {
+    /// Where this many members would go, each on a node of its own, and takes nothing. `None`: there
+    /// are not as many nodes with room.
+    pub fn choose<'a>(
+        &mut self,
+        demand: impl Into<Shape>,
+        gang: impl Into<Gang<'a>>,
+    ) -> Option<Vec<MemberPlacement>> {
+        let ranking = self.rank(demand.into());
+        let chosen = self.pick(ranking, gang.into())?;
+        Some(
+            chosen
+                .iter()
+                .map(|(position, devices)| self.nodes[*position as usize].placement(devices))
+                .collect(),
+        )
+    }
+
+    /// Up to so many nodes and their devices, the least loss first.
+    pub(super) fn pick(
+        &mut self,
+        ranking: usize,
+        gang: Gang<'_>,
+    ) -> Option<Vec<(u32, Vec<usize>)>> {
+        self.catch_up(ranking);
+        let members = gang.members;
+        // Racks can only be chosen among all the nodes that have room; without any, the first will do.
+        // Those that were seen and are gone make no difference: all nodes are of no rack then.
+        let across_racks = members > 1 && !self.racks.is_empty();
+        let is_replica = members == 1 && !gang.apart_from.is_empty();
+        let candidates = if across_racks || is_replica {
+            usize::MAX
+        } else {
+            members
+        };
+        let mut chosen = self.best(ranking, candidates);
+        if chosen.len() < members {
+            return None;
+        }
+        if across_racks {
+            let in_racks: Vec<_> = chosen
+                .iter()
+                .map(|node| (self.nodes[node.1 as usize].rack, *node))
+                .collect();
+            chosen = topology::across_racks(&in_racks, members, gang.spread);
+        }
+        if is_replica {
+            chosen = vec![self.farthest_from(gang.apart_from, &chosen)?];
+        } else if let ([first], false) = (chosen.as_mut_slice(), gang.near.is_empty())
+            && let Some(near) = self.as_good_and_near(ranking, gang.near)
+        {
+            *first = near;
+        }
+        let ranking = &mut self.rankings[ranking];
+        let shape = ranking.shape.clone();
+        let needs = ranking.needs(&self.catalogue);
+        let mut picked = Vec::with_capacity(members);
+        let mut devices: Option<(ClassId, Vec<FreeDevice>)> = None;
+        for (id, position) in chosen {
+            if devices.as_ref().is_none_or(|(of, _)| *of != id) {
+                let class = &self.classes[id as usize];
+                let assessed = self.valuation.assess(
+                    &self.catalogue,
+                    &shape,
+                    needs,
+                    &class.state,
+                    class.worth,
+                );
+                devices = assessed.map(|(_, devices)| (id, devices));
+            }
+            let (_, devices) = devices.as_ref()?;
+            let node = &self.nodes[position as usize];
+            picked.push((
+                position,
+                node.closest(devices, |at| can_take(at, &shape, needs)),
+            ));
+        }
+        Some(picked)
+    }
+
+    /// The first candidate with the fewest of `others` on its node, and then in its rack.
+    fn farthest_from(
+        &self,
+        others: &[&NodeDescription],
+        candidates: &[(ClassId, u32)],
+    ) -> Option<(ClassId, u32)> {
+        let racks: Vec<u32> = others.iter().filter_map(|at| self.rack_of(at)).collect();
+        candidates.iter().copied().min_by_key(|(_, position)| {
+            let node = &self.nodes[*position as usize];
+            let on_node = others.iter().filter(|other| other.name == node.name);
+            let in_rack = racks.iter().filter(|rack| Some(**rack) == node.rack);
+            (on_node.count(), in_rack.count())
+        })
+    }
+
+    /// The first so many nodes of a ranking, each with its class.
+    fn best(&mut self, ranking: usize, most: usize) -> Vec<(ClassId, u32)> {
+        let ranking = &mut self.rankings[ranking];
+        let mut found = Vec::with_capacity(most.min(self.positions.len()));
+        let mut stale = Vec::new();
+        for entry in &ranking.ranked {
+            if found.len() == most {
+                break;
+            }
+            let (_, _, tie, id) = *entry;
+            let class = &self.classes[id as usize];
+            if class.nodes.is_empty() || class.tie != tie {
+                stale.push(*entry);
+                continue;
+            }
+            let nodes = class.nodes.iter().take(most - found.len());
+            found.extend(nodes.map(|(_, position)| (id, *position)));
+        }
+        for entry in &stale {
+            ranking.ranked.remove(entry);
+        }
+        found
+    }
+
+    /// One of these nodes, if it is as good a choice as the best.
+    fn as_good_and_near(&self, ranking: usize, near: &[NodeName]) -> Option<(ClassId, u32)> {
+        let ranked = &self.rankings[ranking].ranked;
+        let (islands, loss, _, _) = *ranked.first()?;
+        near.iter().take(MOST_NEAR).find_map(|name| {
+            let position = *self.positions.get(name)?;
+            let id = self.nodes[position as usize].class;
+            let tie = self.classes[id as usize].tie;
+            ranked
+                .contains(&(islands, loss, tie, id))
+                .then_some((id, position))
+        })
+    }
+
+    /// The ranking of a shape.
+    pub(super) fn rank(&mut self, shape: Shape) -> usize {
+        if let Some(ranking) = self.ranking_ids.get(&shape) {
+            return *ranking;
+        }
+        if self.rankings.len() >= MOST_RANKINGS {
+            self.rankings.clear();
+            self.ranking_ids.clear();
+        }
+        self.rankings.push(Ranking::new(shape.clone()));
+        self.ranking_ids.insert(shape, self.rankings.len() - 1);
+        self.rankings.len() - 1
+    }
+
+    /// Ranks the classes that came to be since the shape was last asked for.
+    fn catch_up(&mut self, ranking: usize) {
+        let ranking = &mut self.rankings[ranking];
+        ranking.needs(&self.catalogue);
+        let shape = ranking.shape.clone();
+        for id in &self.populated[ranking.seen..] {
+            let class = &self.classes[*id as usize];
+            if class.nodes.is_empty() {
+                continue;
+            }
+            let assessed = self.valuation.assess(
+                &self.catalogue,
+                &shape,
+                ranking.needs(&self.catalogue),
+                &class.state,
+                class.worth,
+            );
+            if let Some((loss, _)) = assessed {
+                let islands =
+                    islands_beyond_one(&shape, ranking.needs(&self.catalogue), &class.state);
+                let rank: Rank = (islands, loss, class.tie, *id);
+                ranking.ranked.insert(rank);
+            }
+        }
+        ranking.seen = self.populated.len();
+    }
+}
+
+impl Free {
+    /// Positions of devices in these states, or of others that fit and lie closer together.
+    fn closest(&self, states: &[FreeDevice], fits: impl Fn(&FreeDevice) -> bool) -> Vec<usize> {
+        topology::on_fewest_islands(&self.devices, &self.places, states, fits)
+    }
+
+    pub(super) fn placement(&self, devices: &[usize]) -> MemberPlacement {
+        MemberPlacement {
+            node: self.name.clone(),
+            devices: devices
+                .iter()
+                .map(|device| self.device_ids[*device].clone())
+                .collect(),
+        }
+    }
+}
+
+/// Islands beyond one that the shape's devices would have to stand on, on a node in this state.
+fn islands_beyond_one(shape: &Shape, needs: &Needs, state: &NodeState) -> u8 {
+    topology::islands_beyond_one(
+        &state.wired,
+        |device| can_take(device, shape, needs),
+        shape.devices as usize,
+    )
+}
+
+#[cfg(test)]
+impl Inventory {
+    /// That the classes and rankings agree with a scan of the nodes.
+    pub(crate) fn check(&mut self) {
+        let members: usize = self.classes.iter().map(|class| class.nodes.len()).sum();
+        assert_eq!(members, self.positions.len(), "each node is in one class");
+        for position in self.positions.values() {
+            let node = &self.nodes[*position as usize];
+            let class = &self.classes[node.class as usize];
+            assert!(class.nodes.contains(&(node.order, *position)));
+            assert_eq!(*class.state, node.state());
+        }
+        for ranking in 0..self.rankings.len() {
+            self.catch_up(ranking);
+            let ranking = &mut self.rankings[ranking];
+            let shape = ranking.shape.clone();
+            let needs = ranking.needs(&self.catalogue);
+            let mut scanned = std::collections::BTreeSet::new();
+            for (id, class) in (0..).zip(&self.classes) {
+                let (state, worth) = (&class.state, class.worth);
+                let assessed = self
+                    .valuation
+                    .assess(&self.catalogue, &shape, needs, state, worth);
+                if let Some((loss, _)) = assessed
+                    && !class.nodes.is_empty()
+                {
+                    let islands = islands_beyond_one(&shape, needs, state);
+                    scanned.insert((islands, loss, class.tie, id));
+                }
+            }
+            let ranked: std::collections::BTreeSet<_> = ranking
+                .ranked
+                .iter()
+                .filter(|(_, _, tie, id)| {
+                    let class = &self.classes[*id as usize];
+                    !class.nodes.is_empty() && class.tie == *tie
+                })
+                .copied()
+                .collect();
+            assert_eq!(ranked, scanned, "a ranking agrees with a scan");
+        }
+    }
+}
