@@ -8,7 +8,7 @@ mod feature_levels;
 mod ids;
 mod policy;
 mod records;
-mod runs;
+pub mod runs;
 mod team_calendar;
 mod time;
 

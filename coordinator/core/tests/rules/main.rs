@@ -1,4 +1,25 @@
-//! What the core decides, told by the commands that others give it: by table tests in a small world.
+//! Table tests of `State::apply`, one module per feature.
 
-mod scheduler;
-mod state;
+mod admission;
+mod arrays;
+mod budgets;
+mod cluster;
+mod costs;
+mod dependencies;
+mod deployments;
+mod health;
+mod idle;
+mod models;
+mod nodes;
+mod notifications;
+mod outbox;
+mod people;
+mod pipelines;
+mod placement;
+mod queues;
+mod quotas;
+mod runs;
+mod schedules;
+mod secrets;
+mod settings;
+mod sso;

@@ -1,6 +1,6 @@
 //! Releases that need a second person's approval.
 
-use super::deployments::*;
+use super::rollout::*;
 use coordinator_admission::releases::{DeployRequest, Goal};
 use coordinator_core::access::Grantor;
 use coordinator_core::commands;

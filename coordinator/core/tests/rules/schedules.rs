@@ -1,7 +1,7 @@
 //! Schedules: what starts their runs, and what keeps them from it.
 
-use super::deployments::{deploy, model, request};
 use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec};
+use crate::deployments::rollout::{deploy, model, request};
 use coordinator_admission::policy::Role;
 use coordinator_core::access::Token;
 use coordinator_core::commands::{

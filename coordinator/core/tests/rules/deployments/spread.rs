@@ -1,6 +1,6 @@
 //! Replicas of a release stay on different nodes and racks as they start, are replaced and are scaled.
 
-use super::deployments::{REASON, deploy, model, release, request, start_replicas, validate};
+use super::rollout::{REASON, deploy, model, release, request, start_replicas, validate};
 use coordinator_admission::NodeDescription;
 use coordinator_core::commands;
 use coordinator_core::commands::Command;

@@ -1,22 +1,22 @@
 //! Who gets which devices next, what a pass costs, and how a wait is explained.
 
-mod claims;
+mod backfill;
+mod backfill_cache;
+mod concurrent_preemption;
 mod decisions;
-mod estimate;
+mod device_models;
 mod fair_share;
-mod fallbacks;
-mod flood;
+mod fair_share_preemption;
+mod fallback_pools;
+mod forecast;
 mod idle;
-mod models;
-mod needed;
-mod outlook;
+mod queue_flood;
 mod reclaim;
-mod reserve;
-mod reserve_kept;
-mod sharing;
 mod stalls;
+mod start_time;
 mod time_sharing;
 mod topology;
+mod victim_selection;
 
 use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands;

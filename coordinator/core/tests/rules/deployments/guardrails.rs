@@ -1,8 +1,6 @@
 //! Every guardrail of deployments, tried in every way at once.
 
-use super::deployments::{
-    REASON, deploy, model, release, start_replicas, token, validate, weights,
-};
+use super::rollout::{REASON, deploy, model, release, start_replicas, token, validate, weights};
 use coordinator_admission::releases::{DeployRequest, Goal, Threshold};
 use coordinator_core::commands;
 use coordinator_core::commands::{Command, Entry};
@@ -27,7 +25,7 @@ fn world() -> World {
 fn request(version: u64) -> DeployRequest {
     DeployRequest {
         framework: "pytorch".to_owned(),
-        ..super::deployments::request(version)
+        ..super::rollout::request(version)
     }
 }
 

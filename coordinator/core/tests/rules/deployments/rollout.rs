@@ -56,7 +56,7 @@ pub fn release(world: &World, version: u64) -> &Release {
     &world.state.deployments()[&model("churn")].releases[&version]
 }
 
-pub(super) fn phase(world: &World, version: u64) -> ReleasePhase {
+pub(crate) fn phase(world: &World, version: u64) -> ReleasePhase {
     release(world, version).phase
 }
 
@@ -90,14 +90,14 @@ pub fn validate(world: &mut World, version: u64, code: i32) {
 }
 
 /// Replicas that were told to stop have stopped.
-pub(super) fn let_go(world: &mut World) {
+pub(crate) fn let_go(world: &mut World) {
     let stopping: Vec<RunId> = world.state.stopping_runs().map(|run| run.id).collect();
     for run in stopping {
         world.end(run, 0, EndKind::Stopped);
     }
 }
 
-pub(super) fn world() -> World {
+pub(crate) fn world() -> World {
     World::with_nodes(&[("node-1", ""), ("node-2", "")])
 }
 

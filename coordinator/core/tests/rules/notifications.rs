@@ -1,7 +1,7 @@
 //! Notifications: which channel gets which notice. The leader's tests cover the delivery of queues.
 
-use super::deployments::{deploy, model, request, start_replicas, validate};
 use super::pipelines::{FAILURE, SUCCESS, ask, finish, pipeline_spec, step};
+use crate::deployments::rollout::{deploy, model, request, start_replicas, validate};
 use coordinator_admission::policy::{Fault, Role};
 use coordinator_admission::releases::DeployRequest;
 use coordinator_core::access::Token;

@@ -1,7 +1,7 @@
 //! Runs in containers and runs without: what whoever submits is told where nodes take one kind alone, and the image that
 //! an administrator names for all.
 
-use super::deployments;
+use crate::deployments::rollout;
 use coordinator_admission::policy::Policy;
 use coordinator_admission::runs::resolve;
 use coordinator_admission::workload::WorkloadSpec;
@@ -155,10 +155,10 @@ fn what_serves_a_model_has_the_image_of_its_framework_or_none() {
     assert!(refusal.message.contains("docker"), "{refusal:?}");
     let hint = refusal.hint.unwrap_or_default();
     assert!(hint.contains("by the policy"), "{hint}");
-    world.accept(deployments::deploy(deployments::request(1)));
-    deployments::validate(&mut world, 1, 0);
-    deployments::start_replicas(&mut world);
-    let release = deployments::release(&world, 1);
+    world.accept(rollout::deploy(rollout::request(1)));
+    rollout::validate(&mut world, 1, 0);
+    rollout::start_replicas(&mut world);
+    let release = rollout::release(&world, 1);
     assert_eq!(release.phase, ReleasePhase::Serving);
     let mut runs = world.state.runs().values();
     assert!(runs.all(|run| run.spec.image.is_none()));

@@ -1,6 +1,6 @@
 //! How much memory replicas reserve.
 
-use super::deployments::{deploy, phase, release, request, validate};
+use super::rollout::{deploy, phase, release, request, validate};
 use coordinator_admission::releases::DeployRequest;
 use coordinator_core::commands;
 use coordinator_core::commands::Command;

@@ -1,0 +1,6 @@
+//! Admission, tested through submit commands.
+
+mod pools;
+mod priorities;
+mod runs;
+mod runtimes;

@@ -1,0 +1,7 @@
+//! Deployments and their releases.
+
+mod approvals;
+mod guardrails;
+mod memory;
+pub(crate) mod rollout;
+mod spread;

@@ -1,0 +1,7 @@
+//! Nodes and their agents.
+
+mod agents;
+mod disconnects;
+mod first_node;
+mod lifecycle;
+mod unsent;

@@ -1,0 +1,4 @@
+//! The order and timers of waiting runs.
+
+mod order;
+mod timers;

@@ -1,0 +1,4 @@
+//! Quotas and GPU memory caps.
+
+mod memory_caps;
+mod tenants;

@@ -1,0 +1,4 @@
+//! The life cycle of runs.
+
+mod outcomes;
+mod reports;
