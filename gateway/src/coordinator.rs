@@ -4,14 +4,12 @@ use crate::core::{Caller, Verdict};
 use crate::{GatewayConfig, GatewayError};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use http_body_util::Full;
 use platform_proto::http::{
     REPLICA_END_WAIT_MS, ROUTES_WAIT_MS, RenewalAnswer, RenewalRequest, ReplicaEnd, RouteTable,
     TrafficReport, Whoami,
 };
-use platform_transport::{Connector, connector, root_cause};
+use platform_transport::{HttpClient, connector};
 use platform_transport::{SERVER_NAME, plain_config};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -29,8 +27,7 @@ const LARGEST_ANSWER_BYTES: usize = 32 << 20;
 pub struct Coordinator {
     /// Of the cluster, where it is one.
     pub authority: Option<String>,
-    http: Mutex<Client<Connector, Full<Bytes>>>,
-    connector: Connector,
+    http: Mutex<HttpClient>,
     base: String,
     bearer: HeaderValue,
 }
@@ -49,10 +46,6 @@ pub enum CallError {
     /// Nobody answered, or not in a way that we know.
     #[error("{0}")]
     Silent(String),
-}
-
-fn client(connector: &Connector) -> Client<Connector, Full<Bytes>> {
-    Client::builder(TokioExecutor::new()).build(connector.clone())
 }
 
 impl Coordinator {
@@ -87,8 +80,7 @@ impl Coordinator {
         bearer.set_sensitive(true);
         Ok(Self {
             authority: config.authority.clone(),
-            http: Mutex::new(client(&connector)),
-            connector,
+            http: Mutex::new(HttpClient::new(connector)),
             base,
             bearer,
         })
@@ -114,21 +106,7 @@ impl Coordinator {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        let asked = async {
-            let answer = http
-                .request(request)
-                .await
-                .map_err(|error| root_cause(&error).to_string())?;
-            let status = answer.status();
-            let body = Limited::new(answer.into_body(), LARGEST_ANSWER_BYTES)
-                .collect()
-                .await;
-            Ok((status, body.map_err(|error| error.to_string())?.to_bytes()))
-        };
-        let answered = tokio::time::timeout(within, asked).await;
-        let answered =
-            answered.unwrap_or_else(|_| Err(format!("nothing came within {} s", within.as_secs())));
-        let refused = match answered {
+        let refused = match http.fetch(request, LARGEST_ANSWER_BYTES, within).await {
             Ok((status, body)) if status.is_success() => return Ok(body),
             Ok((status, body)) => CallError::Refused {
                 status,
@@ -138,8 +116,8 @@ impl Coordinator {
         };
         if !matches!(&refused, CallError::Refused { status, .. } if status.is_client_error()) {
             // One that is cut off from the others still answers, and can do nothing.
-            self.connector.try_another();
-            *self.http.lock().unwrap_or_else(PoisonError::into_inner) = client(&self.connector);
+            let mut http = self.http.lock().unwrap_or_else(PoisonError::into_inner);
+            http.fail_over();
         }
         Err(refused)
     }

@@ -1,6 +1,7 @@
 //! Opens connections to coordinators, with failover between their addresses.
 
 use crate::tls::SERVER_NAME;
+use crate::tls::outside_config;
 use http::Uri;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -34,6 +35,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_START: Duration = Duration::from_millis(100);
 
 impl Connector {
+    /// For servers outside the cluster: verifies the URL's host name, speaks HTTP/1.1, and leaves timeouts to the caller.
+    pub(crate) fn external() -> Self {
+        let https = HttpsConnectorBuilder::new().with_tls_config(outside_config());
+        Self {
+            https: https.https_or_http().enable_http1().build(),
+            addresses: Arc::default(),
+            current: Arc::default(),
+            within: Duration::MAX,
+        }
+    }
+
     /// The same trust, for any of these servers, whatever address is asked for.
     pub fn to_any_of(&self, addresses: Vec<Uri>) -> Self {
         Self {

@@ -1,14 +1,13 @@
 //! How a newcomer gets its certificate: by a join token, which names the cluster's authority.
 
+use crate::HttpClient;
 use crate::error::TransportError;
 use crate::tls::{Request, joining_config};
-use crate::{Connector, connector, root_cause};
+use crate::{Connector, connector};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use http_body_util::Full;
 use platform_proto::http::{AGENT_KEY, ErrorBody, JoinAnswer, JoinRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -112,24 +111,9 @@ async fn call_with<T: DeserializeOwned>(
         .body(Full::new(Bytes::from(bytes)))
         .map_err(|error| silent(error.to_string()))?;
     request.headers_mut().extend(headers);
-    let client = Client::builder(TokioExecutor::new()).build(connector);
-    let answered = async {
-        let answer = client
-            .request(request)
-            .await
-            .map_err(|error| silent(root_cause(&error).to_string()))?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), LARGEST_ANSWER_BYTES);
-        let bytes = body
-            .collect()
-            .await
-            .map_err(|error| silent(error.to_string()))?
-            .to_bytes();
-        Ok::<_, CallError>((status, bytes))
-    };
-    let (status, bytes) = tokio::time::timeout(ANSWER_WITHIN, answered)
-        .await
-        .map_err(|_| silent("it took too long".to_owned()))??;
+    let client = HttpClient::new(connector);
+    let response = client.fetch(request, LARGEST_ANSWER_BYTES, ANSWER_WITHIN);
+    let (status, bytes) = response.await.map_err(silent)?;
     if status.is_success() {
         return serde_json::from_slice(&bytes).map_err(|error| silent(error.to_string()));
     }

@@ -2,6 +2,8 @@
 //!
 //! This crate stores no files and contains no server.
 
+mod backoff;
+mod client;
 mod connector;
 mod error;
 mod join;
@@ -9,6 +11,8 @@ mod tls;
 mod unauthenticated;
 mod unix_socket;
 
+pub use backoff::Backoff;
+pub use client::{HttpClient, RequestError, request_once};
 pub use connector::{Connector, connector};
 pub use error::{TransportError, causes, root_cause};
 pub use join::{CallError, JoinToken, call, join};

@@ -3,15 +3,13 @@
 use super::certificate;
 use crate::coordinator::CallError;
 use crate::state::Shared;
+use platform_transport::Backoff;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-
-/// A coordinator that restarts is found again within this.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-
+/// A coordinator that restarts is found again within the maximum delay.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// A token that is refused is refused until a person acts.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
@@ -22,15 +20,15 @@ pub async fn follow(shared: Arc<Shared>, stops: CancellationToken) {
     if stops.run_until_cancelled(certified).await.is_none() {
         return;
     }
-    let (mut after, mut pause) = (None, FIRST_PAUSE);
+    let (mut after, mut failures) = (None, 0);
     loop {
         let asked = shared.coordinator.routes(after);
         let Some(answered) = stops.run_until_cancelled(asked).await else {
             return;
         };
-        match answered {
+        let pause = match answered {
             Ok(table) => {
-                pause = FIRST_PAUSE;
+                failures = 0;
                 if after != Some(table.index) {
                     tracing::info!(
                         index = table.index,
@@ -41,18 +39,20 @@ pub async fn follow(shared: Arc<Shared>, stops: CancellationToken) {
                     shared.follow(table);
                     continue;
                 }
+                BACKOFF.delay(0)
             }
             Err(error) => {
                 // Once for each outage, or a night of it fills the log.
-                if pause == FIRST_PAUSE {
+                if failures == 0 {
                     tracing::warn!(%error, "no table from the coordinator; requests go by the last one");
                 }
-                pause = match error {
+                failures += 1;
+                match error {
                     CallError::Refused { status, .. } if status.is_client_error() => REFUSED_PAUSE,
-                    _ => (pause * 2).min(LONGEST_PAUSE),
-                };
+                    _ => BACKOFF.delay(failures),
+                }
             }
-        }
+        };
         if stops
             .run_until_cancelled(tokio::time::sleep(pause))
             .await
