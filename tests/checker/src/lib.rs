@@ -8,7 +8,7 @@
 //!
 //! Architecture invariant: of `coordinator_core` it uses the types of `model`, the reads of `state`
 //! that nothing is derived in, and the plan itself. It asks no function that the planner or admission
-//! decides by; `tests/house` holds that. What it leaves to other tests: in which order tenants take
+//! decides by; `tests/architecture` holds that. What it leaves to other tests: in which order tenants take
 //! their turns, which of several possible victims is the cheapest, and what is foretold of a run or spent of
 //! a budget, for which it takes the state's word.
 

@@ -1,18 +1,13 @@
 //! `tests/features` must keep up with the workspace, or testing one crate recompiles its dependencies.
 
-use platform_house::assert_none;
+use platform_architecture::assert_none;
+use platform_architecture::repository::run;
 use std::collections::BTreeSet;
-use std::process::Command;
 
-/// Each third-party crate that these arguments select, with its enabled features.
-fn resolved(selection: &[&str]) -> BTreeSet<String> {
-    let output = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--prefix=none", "--format={p} {f}"])
-        .args(selection)
-        .output()
-        .expect("Cargo runs");
-    assert!(output.status.success(), "{output:?}");
-    let tree = String::from_utf8(output.stdout).expect("text");
+/// Each third-party crate that this argument selects, with its enabled features.
+fn resolved(selection: &str) -> BTreeSet<String> {
+    let arguments = format!("tree --frozen --prefix=none --format={{p}}:{{f}} {selection}");
+    let tree = run(env!("CARGO"), &arguments);
     let third_party = tree.lines().filter(|line| !line.contains(" (/"));
     third_party
         .map(|line| line.replace("(*)", "").trim().to_owned())
@@ -22,8 +17,8 @@ fn resolved(selection: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn the_feature_anchor_selects_the_features_of_the_whole_workspace() {
-    let anchor = resolved(&["--package=workspace-features"]);
-    let workspace = resolved(&["--workspace"]);
+    let anchor = resolved("--package=workspace-features");
+    let workspace = resolved("--workspace");
     assert!(workspace.iter().any(|line| line.starts_with("tokio ")));
     let missing: Vec<String> = workspace.difference(&anchor).cloned().collect();
     assert_none(

@@ -1,0 +1,78 @@
+//! Which crates of the workspace may depend on which.
+
+use platform_architecture::assert_none;
+use platform_architecture::graph::Graph;
+use platform_architecture::workspace::{Crate, crate_in, crates};
+
+/// Each crate of the product, and the crates directly below it. A crate may depend on all crates that it reaches here.
+const LAYERS: &str = "
+    spec:
+    proto:                  spec
+    transport:              proto
+    gateway:                transport
+    coordinator/core:       spec
+    coordinator/replica:    coordinator/core
+    coordinator/finance:    coordinator/core
+    coordinator/simulation: coordinator/core
+    coordinator/tracking:   spec
+    coordinator/reports:    spec
+    coordinator/delivery:   transport
+    coordinator/sign-on:    transport
+    coordinator:            coordinator/replica coordinator/finance coordinator/tracking coordinator/reports
+    coordinator:            coordinator/delivery coordinator/sign-on
+    agent/core:             spec
+    agent:                  agent/core transport
+    cli:                    agent coordinator gateway cli/version coordinator/simulation
+";
+
+fn top_folder(path: &str) -> &str {
+    path.split('/').next().unwrap_or(path)
+}
+
+fn product_crates() -> impl Iterator<Item = &'static Crate> {
+    let is_product = |member: &&Crate| !["tests", "benches"].contains(&top_folder(&member.folder));
+    crates().iter().filter(is_product)
+}
+
+#[test]
+fn crates_depend_only_on_lower_layers() {
+    let mut layers = Graph::default();
+    for (upper, lower) in LAYERS
+        .lines()
+        .filter_map(|line| line.trim().split_once(':'))
+    {
+        for lower in lower.split_whitespace() {
+            layers.add(&crate_in(upper).folder, &crate_in(lower).folder, "LAYERS");
+        }
+    }
+    let mut violations = layers.cycles();
+    for member in product_crates() {
+        let allowed = layers.reachable(&member.folder);
+        for dependency in &member.dependencies {
+            if dependency.is_member
+                && !dependency.is_dev
+                && !allowed.contains(dependency.name.as_str())
+            {
+                violations.push(format!("{} -> {}", member.folder, dependency.name));
+            }
+        }
+    }
+    assert_none("LAYERS does not allow these dependencies", &violations);
+}
+
+/// Coordinator and agent are upgraded separately. This rule includes dev-dependencies.
+#[test]
+fn only_the_cli_combines_coordinator_and_agent() {
+    let mut violations = Vec::new();
+    for member in product_crates().filter(|member| top_folder(&member.folder) != "cli") {
+        let names = member
+            .dependencies
+            .iter()
+            .map(|dependency| &dependency.name);
+        let sides = Vec::from_iter(names.chain([&member.folder]).map(|name| top_folder(name)));
+        if sides.contains(&"coordinator") && sides.contains(&"agent") {
+            violations.push(member.folder.clone());
+        }
+    }
+    assert_none("a crate uses both coordinator and agent", &violations);
+}

@@ -1,0 +1,70 @@
+//! The plan checker (`tests/checker`) shares no logic with the planner, or a bug in that logic would affect both.
+
+use platform_architecture::assert_none;
+use platform_architecture::workspace::modules_in;
+use std::collections::BTreeSet;
+
+const CHECKER: &str = "tests/checker/src/";
+const PLANNER: &[&str] = &[
+    "spec/src/",
+    "coordinator/admission/src/",
+    "coordinator/core/src/",
+    "coordinator/scheduler/src/",
+];
+
+/// All that the checker imports from the product: data types, the plan, and the limits at which a plan is truncated.
+const ALLOWED_IMPORTS: &str = "\
+    Attempt DeviceDescription DeviceId MOST_LINES_REFUSED MOST_PLACEMENTS MemberPhase MemberPlacement Node NodeName \
+    Placement Plan Policy PoolName PoolOrder Preemption Quota Reservation Run RunId RunPhase State Tenant TenantName \
+    WorkloadSpec";
+
+/// Methods and fields by which the planner and admission decide. A receiver is given where the checker has its own
+/// function of the same name.
+const FORBIDDEN_NAMES: &str = "\
+    claim_beside claim_on fits_empty fits_now fits_without gpu_memory_cap_mib held_milli held_since_us is_of_model \
+    is_owed_at_once lets_start level_of longest_limit_ms may_move_for memory_on metered_models queues reclaims_as \
+    shares_time spare_for state.exempt_until_us state.idle_milli state.idle_on state.used_milli state.used_on \
+    tenant_and_above time_sharing_bound";
+
+#[test]
+fn checker_imports_exactly_the_allowed_items() {
+    let modules = modules_in(CHECKER).into_iter();
+    let imported: BTreeSet<&str> = modules
+        .flat_map(|module| module.syntax.all_paths())
+        .filter(|path| path[0].starts_with("coordinator") || path[0].starts_with("platform_"))
+        .map(|path| path[path.len() - 1].as_str())
+        .collect();
+    let allowed: BTreeSet<&str> = ALLOWED_IMPORTS.split(' ').collect();
+    let (unlisted, unused) = (&imported - &allowed, &allowed - &imported);
+    assert!(
+        imported == allowed,
+        "imported but not allowed: {unlisted:?}; allowed but not imported: {unused:?}"
+    );
+}
+
+#[test]
+fn checker_uses_no_decision_logic_of_the_planner() {
+    let mut violations = Vec::new();
+    for module in modules_in(CHECKER) {
+        let used = FORBIDDEN_NAMES
+            .split(' ')
+            .filter(|name| module.syntax.words.contains(*name));
+        violations.extend(used.map(|name| format!("{}: {name}", module.file)));
+    }
+    assert_none("the checker must compute this itself", &violations);
+}
+
+#[test]
+fn forbidden_names_exist_in_the_planner() {
+    let modules = Vec::from_iter(PLANNER.iter().copied().flat_map(modules_in));
+    let missing: Vec<String> = FORBIDDEN_NAMES
+        .split(' ')
+        .map(|name| name.trim_start_matches("state.").to_owned())
+        .filter(|name| {
+            !modules
+                .iter()
+                .any(|module| module.syntax.words.contains(name))
+        })
+        .collect();
+    assert_none("renamed or removed; update FORBIDDEN_NAMES", &missing);
+}
