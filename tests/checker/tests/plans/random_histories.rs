@@ -2,7 +2,7 @@
 //! nothing of a fresh plan may be wrong, and nothing of it may be refused.
 //!
 //! Others are explored with: PROPTEST_RNG_SEED=7 PROPTEST_CASES=2000 cargo test --package
-//! platform-checker --test histories
+//! platform-checker random_histories
 
 use coordinator_admission::NodeDescription;
 use coordinator_admission::policy::{Fault, Policy, PoolOrder};

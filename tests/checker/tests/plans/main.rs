@@ -1,0 +1,8 @@
+//! The checker accepts the plans of the scheduler and rejects plans that were made wrong on purpose.
+
+mod bad_input;
+mod concurrent_preemptions;
+mod random_histories;
+mod wait_bounds;
+mod wrong_order;
+mod wrong_plans;
