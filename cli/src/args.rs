@@ -1,48 +1,55 @@
 //! The command line: what `platform` is told to do. The flags of each command stand with the command.
 
-use crate::commands::access::{Login, tokens::Tokens};
-use crate::commands::adoption::Adoption;
-use crate::commands::approvals::Approvals;
-use crate::commands::artifacts::Artifacts;
-use crate::commands::audit::Audit;
-use crate::commands::budgets::Budgets;
-use crate::commands::calendar::Calendar;
-use crate::commands::cluster::Cluster;
-use crate::commands::cost::Cost;
-use crate::commands::decisions::Decisions;
-use crate::commands::deployments::{Deployments, deploy::Deploy};
-use crate::commands::enter::{Exec, PortForward};
-use crate::commands::friction::Friction;
-use crate::commands::help::Help;
-use crate::commands::import::Import;
-use crate::commands::invitation::Invite;
-use crate::commands::models::Models;
-use crate::commands::new::New;
-use crate::commands::nodes::Nodes;
-use crate::commands::notifications::Notifications;
-use crate::commands::open::Open;
-use crate::commands::people::People;
-use crate::commands::pipelines::Pipelines;
-use crate::commands::policy::Policy;
-use crate::commands::pools::Pools;
-use crate::commands::predict::{Label, Predict};
-use crate::commands::quotas::Quotas;
-use crate::commands::rerun::Rerun;
-use crate::commands::run::args::RunArgs;
-use crate::commands::runs::{self, Runs, cancel::Cancel, logs::Logs};
-use crate::commands::schedule::ScheduleArgs;
-use crate::commands::secrets::Secrets;
-use crate::commands::serve::{args::Service, launcher::Launcher, up::Up};
-use crate::commands::settings::CheckSettings;
-use crate::commands::sign_on::SignOn;
-use crate::commands::simulate::Simulate;
-use crate::commands::start::Start;
-use crate::commands::sync::Sync;
-use crate::commands::templates::Templates;
-use crate::commands::tenants::Tenants;
-use crate::global::Global;
+use crate::help::Help;
+use crate::local::import::Import;
+use crate::local::sync::Sync;
 use crate::overview;
+use crate::simulate::Simulate;
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use cli_client::Global;
+use cli_commands::access::audit::Audit;
+use cli_commands::access::invitation::Invite;
+use cli_commands::access::login::Login;
+use cli_commands::access::open::Open;
+use cli_commands::access::secrets::Secrets;
+use cli_commands::access::sso::SignOn;
+use cli_commands::access::tokens::Tokens;
+use cli_commands::cluster::nodes::Nodes;
+use cli_commands::cluster::policy::Policy;
+use cli_commands::cluster::pools::Pools;
+use cli_commands::cluster::quotas::Quotas;
+use cli_commands::cluster::tenants::Tenants;
+use cli_commands::costs::budgets::Budgets;
+use cli_commands::costs::cost::Cost;
+use cli_commands::pipelines::Pipelines;
+use cli_commands::pipelines::schedule::ScheduleArgs;
+use cli_commands::projects::new::New;
+use cli_commands::projects::start::Start;
+use cli_commands::projects::templates::Templates;
+use cli_commands::runs::Runs;
+use cli_commands::runs::artifacts::Artifacts;
+use cli_commands::runs::cancel::Cancel;
+use cli_commands::runs::decisions::Decisions;
+use cli_commands::runs::exec::{Exec, PortForward};
+use cli_commands::runs::list::List;
+use cli_commands::runs::logs::Logs;
+use cli_commands::runs::rerun::Rerun;
+use cli_commands::runs::submit::args::RunArgs;
+use cli_commands::serving::approvals::Approvals;
+use cli_commands::serving::deploy::Deploy;
+use cli_commands::serving::deployments::Deployments;
+use cli_commands::serving::predict::{Label, Predict};
+use cli_commands::support::adoption::Adoption;
+use cli_commands::support::calendar::Calendar;
+use cli_commands::support::friction::Friction;
+use cli_commands::support::notifications::Notifications;
+use cli_commands::support::people::People;
+use cli_commands::tracking::models::Models;
+use cli_daemon::args::Service;
+use cli_daemon::cluster::Cluster;
+use cli_daemon::services::launcher::Launcher;
+use cli_daemon::services::up::Up;
+use cli_daemon::settings::CheckSettings;
 
 const AFTER: &str = "\
 Examples:
@@ -80,7 +87,7 @@ pub fn definition() -> clap::Command {
     overview::with_groups(Cli::command())
 }
 
-/// What to do. Each visible command also needs a group in `overview.rs`.
+/// What to do. Each visible command also needs a group in `overview/mod.rs`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Train and deploy a first model, step by step
@@ -98,7 +105,7 @@ pub enum Command {
     #[command(subcommand)]
     Runs(Runs),
     /// List runs (short for `runs list`)
-    Ps(runs::List),
+    Ps(List),
     /// Print or follow a run's log (short for `runs logs`)
     Logs(Logs),
     /// Cancel runs (short for `runs cancel`)

@@ -2,9 +2,8 @@
 //! but the command line's own definition.
 
 use crate::args::{Completion, definition};
-use crate::commands::Outcome;
-use crate::failure::{EXIT_CODES, exit};
-use crate::output::Printer;
+use cli_output::Printer;
+use cli_output::failure::{EXIT_CODES, Outcome, exit};
 
 /// Prints the completion script of a shell.
 pub fn run(printer: &Printer, args: &Completion) -> Outcome {

@@ -1,23 +1,24 @@
 //! Which function does which command, and the runtime that it needs.
 
 use crate::args::{Command, definition};
-use crate::commands::deployments::{self, deploy};
-use crate::commands::runs::{self, cancel, logs};
-use crate::commands::serve::args::{Agent, AgentVerb, Service};
-use crate::commands::serve::{
-    agent_alone, coordinator_alone, doctor, gateway_alone, install, launcher, up,
-};
-use crate::commands::{
-    Outcome, access, adoption, alerts, approvals, artifacts, audit, budgets, cluster, cost,
-    decisions, enter, import, invitation, models, new, nodes, notifications, open, pipelines,
-    policy, pools, predict, quotas, run, schedule, secrets, settings, sign_on, simulate, start,
-    sync, templates, tenants,
-};
-use crate::commands::{calendar, friction, help, people, rerun};
-use crate::completion;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::Printer;
+use crate::local::{dev, import, sync};
+use crate::{completion, help, simulate};
+use cli_client::Global;
+use cli_commands::access::{audit, invitation, login, open, secrets, sso, tokens};
+use cli_commands::cluster::{nodes, policy, pools, quotas, tenants};
+use cli_commands::costs::{budgets, cost};
+use cli_commands::pipelines::{self, schedule};
+use cli_commands::projects::{new, start, templates};
+use cli_commands::runs::list::list;
+use cli_commands::runs::{self, artifacts, cancel, decisions, exec, logs, rerun, submit};
+use cli_commands::serving::{approvals, deploy, deployments, predict};
+use cli_commands::support::{adoption, alerts, calendar, friction, notifications, people};
+use cli_commands::tracking::models;
+use cli_daemon::args::{Agent, AgentVerb, Service};
+use cli_daemon::services::{agent, coordinator, gateway, launcher, up};
+use cli_daemon::{cluster, doctor, install, settings};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -30,14 +31,19 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Start(args) => ask(start::run(global, printer, args)),
         Command::Templates(verb) => ask(templates::run(global, printer, verb)),
         Command::New(args) => ask(new::run(global, printer, args)),
-        Command::Run(args) => ask(run::run(global, printer, *args)),
+        Command::Run(args) if args.dev => ask(dev::run(printer, *args)),
+        Command::Run(args) => ask(submit::run(global, printer, *args)),
         Command::Rerun(args) => ask(rerun::run(&client()?, printer, *args)),
         Command::Runs(verb) => ask(runs::run(&client()?, printer, verb)),
-        Command::Ps(args) => ask(runs::list(&client()?, printer, args)),
+        Command::Ps(args) => ask(list(&client()?, printer, args)),
         Command::Logs(args) => ask(logs::run(&client()?, printer, args)),
         Command::Stop(args) => ask(cancel::run(&client()?, printer, args)),
-        Command::Exec(args) => ask(enter::exec(&client()?, printer, args)),
-        Command::PortForward(args) => ask(enter::port_forward(&client()?, printer, args)),
+        Command::Exec(args) => ask(exec::exec(&client()?, printer, args)),
+        Command::PortForward(args) => ask(exec::port_forward(&client()?, printer, args)),
+        Command::Pipelines(pipelines::Pipelines::Run(mut args)) if args.dev => {
+            args.pipeline.is_required = true;
+            ask(dev::run(printer, *args))
+        }
         Command::Pipelines(verb) => ask(pipelines::run(global, printer, verb)),
         Command::Schedule(args) => ask(schedule::run(global, printer, *args)),
         Command::Models(verb) => ask(models::run(global, printer, verb)),
@@ -58,7 +64,7 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
 
         Command::Up(args) => serve(up::run(printer, args)),
         Command::Service(Service::Coordinator(args)) => {
-            serve(coordinator_alone::run(global, printer, args))
+            serve(coordinator::run(global, printer, args))
         }
         Command::Service(Service::Agent(Agent {
             verb: Some(verb), ..
@@ -66,10 +72,8 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
             AgentVerb::Install(args) => ask(install::run(global, printer, *args)),
             AgentVerb::Doctor(args) => ask(doctor::run(global, printer, args)),
         },
-        Command::Service(Service::Agent(args)) => serve(agent_alone::run(global, printer, args)),
-        Command::Service(Service::Gateway(args)) => {
-            serve(gateway_alone::run(global, printer, args))
-        }
+        Command::Service(Service::Agent(args)) => serve(agent::run(global, printer, args)),
+        Command::Service(Service::Gateway(args)) => serve(gateway::run(global, printer, args)),
         Command::Launcher(args) => launcher::run(&args),
         Command::CheckSettings(args) => settings::run(&args),
 
@@ -89,12 +93,12 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
 
         Command::Import(verb) => ask(import::run(&client()?, printer, verb)),
         Command::Open(args) => ask(open::run(&client()?, printer, args)),
-        Command::Whoami => ask(access::whoami(&client()?, printer)),
-        Command::Login(args) => ask(access::login(global, printer, args)),
+        Command::Whoami => ask(login::whoami(&client()?, printer)),
+        Command::Login(args) => ask(login::login(global, printer, args)),
         Command::Invite(args) => ask(invitation::create(&client()?, printer, args)),
-        Command::Logout => ask(access::logout(printer)),
-        Command::Tokens(verb) => ask(access::tokens::run(&client()?, printer, verb)),
-        Command::SignOn(verb) => ask(sign_on::run(&client()?, printer, verb)),
+        Command::Logout => ask(login::logout(printer)),
+        Command::Tokens(verb) => ask(tokens::run(&client()?, printer, verb)),
+        Command::SignOn(verb) => ask(sso::run(&client()?, printer, verb)),
 
         Command::Completion(args) => completion::run(printer, &args),
         Command::Reference { http } => completion::print_reference(printer, http),

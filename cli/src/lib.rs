@@ -1,41 +1,26 @@
 //! The `platform` program: parses the command line, dispatches, exits. No runtime starts before a command needs one, so that
 //! `--version` and completion cost nothing.
 
-mod args;
-mod checksum;
-mod client;
-mod commands;
+pub mod args;
 mod completion;
-mod config;
-mod declared;
-mod detect;
 mod dispatch;
-mod failure;
 mod friction;
-mod git;
-mod global;
-#[cfg(test)]
-mod hints;
-mod launcher;
-mod output;
+mod help;
+pub mod local;
 mod overview;
-mod pack;
-mod parse;
-mod priorities;
+mod simulate;
 #[cfg(test)]
-mod snapshots;
-mod templates;
-mod terminal;
-mod time_zone;
+mod tests;
 
 use args::{Cli, Command};
 use clap::{CommandFactory, FromArgMatches};
-use output::{Colour, Printer};
+use cli_daemon::settings;
+use cli_output::{Colour, Printer};
 use std::process::ExitCode;
 
 /// Runs the command that the arguments of this process name, and returns its exit code. `--version` prints `version`.
 pub fn main(version: &'static str) -> ExitCode {
-    let arguments = match commands::settings::expand(std::env::args_os().collect()) {
+    let arguments = match settings::expand(std::env::args_os().collect()) {
         Ok(arguments) => arguments,
         Err(failure) => {
             Printer::new(false, false, Colour::Auto).failure(&failure);

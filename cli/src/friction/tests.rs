@@ -70,14 +70,15 @@ fn every_phrase_that_names_a_cause_is_in_a_message() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut files = Vec::new();
     for folder in [
-        "cli/src/commands",
-        "cli/src/pack",
+        "cli/commands",
+        "cli/daemon",
+        "cli/src/local",
+        "cli/project/src/pack",
         "coordinator/core/src",
         "coordinator/src",
     ] {
-        crate::hints::sources(&root.join(folder), &mut files);
+        crate::tests::hints::sources(&root.join(folder), &mut files);
     }
-    files.push(root.join("cli/src/pack.rs"));
     let sources: String = files
         .iter()
         .map(|file| fs::read_to_string(file).unwrap())

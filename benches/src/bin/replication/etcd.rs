@@ -1,6 +1,6 @@
 //! The peer: three members of etcd, asked by gRPC as its own clients do.
 
-use crate::Store;
+use crate::store::Store;
 use anyhow::{Context as _, Result};
 use http::uri::PathAndQuery;
 use std::net::TcpListener;

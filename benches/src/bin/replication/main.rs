@@ -7,6 +7,7 @@
 //! measured once more with an election timeout as short as ours.
 
 mod etcd;
+mod store;
 
 use anyhow::Result;
 use etcd::Etcd;
@@ -17,6 +18,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use store::Store;
 
 const CLIENTS: [usize; 3] = [1, 16, 64];
 const MEASURED_FOR: Duration = Duration::from_secs(5);
@@ -28,18 +30,6 @@ const MOST_KILLS_OF_PEER: usize = 20;
 const KILLS_OF_EACH: usize = 25;
 /// Between the return of a member and the next kill.
 const SETTLED_AFTER: Duration = Duration::from_millis(500);
-
-/// A replicated store of three members.
-trait Store: Clone + Send + Sync + 'static {
-    /// Writes once more if need be, until it is acknowledged.
-    fn write(&self, client: usize, key: u64) -> impl Future<Output = Result<()>> + Send;
-    /// The processes of the members, the leader's first.
-    fn processes(&self) -> impl Future<Output = Result<Vec<u32>>> + Send;
-    /// Kills the leader; answers who it was.
-    fn kill_leader(&self) -> impl Future<Output = Result<usize>> + Send;
-    /// Brings a member back, and waits until it follows.
-    fn bring_back(&self, member: usize) -> impl Future<Output = Result<()>> + Send;
-}
 
 impl Store for Coordinators {
     async fn write(&self, client: usize, key: u64) -> Result<()> {

@@ -1,0 +1,23 @@
+//! Hashes a file in bounded memory.
+
+use cli_output::failure::{Failure, on_path};
+use sha2::{Digest as _, Sha256};
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+/// Content address and size of a file.
+pub fn hash(place: &Path, progress: impl Fn(u64)) -> Result<(String, u64), Failure> {
+    let mut file = File::open(place).map_err(on_path("read", place))?;
+    let (mut digest, mut size_bytes) = (Sha256::new(), 0);
+    let mut chunk = vec![0; 1 << 20];
+    loop {
+        let read = file.read(&mut chunk).map_err(on_path("read", place))?;
+        if read == 0 {
+            return Ok((hex::encode(digest.finalize()), size_bytes));
+        }
+        digest.update(&chunk[..read]);
+        size_bytes += read as u64;
+        progress(read as u64);
+    }
+}

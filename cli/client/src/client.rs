@@ -1,0 +1,625 @@
+//! The HTTP client of every command: bearer token, one idempotency key for each change kept over
+//! every retry, bounded patience when nobody answers, and errors as the server words them.
+
+use crate::config::Endpoint;
+use bytes::Bytes;
+use cli_output::failure::Failure;
+use cli_output::tables::plain;
+use futures::StreamExt;
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
+use hyper::body::{Frame, Incoming};
+use hyper_util::client::legacy;
+use hyper_util::rt::TokioExecutor;
+use platform_proto::http::{ErrorBody, IDEMPOTENCY_KEY};
+use platform_transport::{Connector, SERVER_NAME, connector, plain_config};
+use serde::{Serialize, de::DeserializeOwned};
+use std::fs::File;
+use std::net::IpAddr;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+type Body = UnsyncBoxBody<Bytes, std::io::Error>;
+
+/// How long a command goes on trying when nobody answers. A coordinator that restarts is back well
+/// within it; a person who forgot `platform up` still gets an answer soon.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// A cluster elects another leader within it, also when the first try fails.
+const CLUSTER_PATIENCE: Duration = Duration::from_secs(10);
+const FIRST_PAUSE: Duration = Duration::from_millis(40);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// From a request's last byte to the head of its answer. Longer than any answer takes, so that a
+/// half-dead server does not hold a terminal for ever.
+const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+/// An answer's body is read whole up to here; only streams are larger.
+const LARGEST_ANSWER_BYTES: usize = 256 << 20;
+
+static REACHED: Mutex<Option<Endpoint>> = Mutex::new(None);
+
+/// The platform that this process last got an answer from, with a token that it did not refuse.
+pub fn reached() -> Option<Endpoint> {
+    REACHED.lock().ok()?.clone()
+}
+
+/// Speaks to one platform.
+#[derive(Clone)]
+pub struct Client {
+    http: legacy::Client<Connector, Body>,
+    connector: Connector,
+    /// What requests are addressed to: the one URL, or any of several.
+    base: String,
+    endpoint: Endpoint,
+    patience: Duration,
+}
+
+/// Bytes to send: small ones from memory, large ones from a file, both as often as need be.
+#[derive(Clone)]
+pub enum Payload {
+    /// Nothing.
+    Empty,
+    /// In memory.
+    Memory {
+        /// Its media type.
+        media: &'static str,
+        /// The bytes.
+        bytes: Bytes,
+    },
+    /// In a file, told of as it goes.
+    File {
+        /// Where the bytes are.
+        file: Arc<File>,
+        /// How many.
+        size_bytes: u64,
+        /// Called with the bytes sent so far.
+        progress: Arc<dyn Fn(u64) + Send + Sync>,
+    },
+}
+
+impl Client {
+    /// A client of `endpoint`. Nothing is sent yet.
+    pub fn new(endpoint: Endpoint) -> Result<Client, Failure> {
+        let has_authority = endpoint.authority.is_some();
+        let mut addresses = Vec::new();
+        for url in endpoint.url.split(',') {
+            addresses.push(check_url(url, has_authority)?);
+        }
+        let trust = plain_config(endpoint.authority.as_deref()).map_err(|error| {
+            Failure::error(format!("the authority kept here is spoilt: {error}"))
+        })?;
+        let (base, connector) = if addresses.len() > 1 {
+            let any = connector(trust).to_any_of(addresses);
+            (format!("https://{SERVER_NAME}"), any)
+        } else {
+            (endpoint.url.clone(), connector(trust))
+        };
+        let patience = if has_authority {
+            CLUSTER_PATIENCE
+        } else {
+            PATIENCE
+        };
+        Ok(Client {
+            http: connected_by(&connector),
+            connector,
+            base,
+            endpoint,
+            patience,
+        })
+    }
+
+    /// The same client with another patience.
+    pub fn with_patience(&self, patience: Duration) -> Client {
+        Client {
+            patience,
+            ..self.clone()
+        }
+    }
+
+    /// A client for each of its addresses.
+    pub fn each(&self) -> Result<Vec<Client>, Failure> {
+        let urls = self.endpoint.url.split(',');
+        let each = urls.map(|url| {
+            Client::new(Endpoint {
+                url: url.to_owned(),
+                ..self.endpoint.clone()
+            })
+        });
+        each.collect()
+    }
+
+    /// Where it asks.
+    pub fn url(&self) -> &str {
+        &self.endpoint.url
+    }
+
+    /// Has a program of the Python package ask the same platform.
+    pub fn introduce(&self, program: &mut tokio::process::Command) {
+        program.env("PLATFORM_URL", &self.endpoint.url);
+        program.env("PLATFORM_TOKEN", &self.endpoint.token);
+    }
+
+    /// Reads one document.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.document(Method::GET, path, Payload::Empty, None).await
+    }
+
+    /// Changes something: done once, however often the connection breaks.
+    pub async fn change<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, Failure> {
+        let bytes = serde_json::to_vec(body)
+            .map_err(|error| Failure::error(format!("cannot write the request: {error}")))?;
+        let payload = Payload::Memory {
+            media: "application/json",
+            bytes: bytes.into(),
+        };
+        self.document(method, path, payload, Some(new_key()?)).await
+    }
+
+    /// Changes something that takes no body.
+    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.document(Method::DELETE, path, Payload::Empty, Some(new_key()?))
+            .await
+    }
+
+    /// Sends bytes and reads one document.
+    pub async fn post_bytes<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        media: &'static str,
+        bytes: Bytes,
+    ) -> Result<T, Failure> {
+        self.document(
+            Method::POST,
+            path,
+            Payload::Memory { media, bytes },
+            Some(new_key()?),
+        )
+        .await
+    }
+
+    /// Reads a body that is no document, whole.
+    pub async fn bytes(&self, path: &str) -> Result<Bytes, Failure> {
+        let answer = self.answer(Method::GET, path, Payload::Empty, None).await?;
+        read_whole(answer.into_body()).await
+    }
+
+    /// Opens a stream: the answer's head has come, its body is read by the caller.
+    pub async fn stream(&self, path: &str) -> Result<Incoming, Failure> {
+        Ok(self
+            .answer(Method::GET, path, Payload::Empty, None)
+            .await?
+            .into_body())
+    }
+
+    /// Whether the store holds a blob.
+    pub async fn has_blob(&self, sha256: &str) -> Result<bool, Failure> {
+        match self
+            .answer(
+                Method::HEAD,
+                &format!("/v1/blobs/{sha256}"),
+                Payload::Empty,
+                None,
+            )
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(failure) if failure.body.code == "not-found" => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Stores a blob. Content-addressed: twice is once.
+    pub async fn put_blob(&self, sha256: &str, payload: Payload) -> Result<(), Failure> {
+        let answer = self
+            .answer(
+                Method::PUT,
+                &format!("/v1/blobs/{sha256}"),
+                payload,
+                Some(new_key()?),
+            )
+            .await?;
+        read_whole(answer.into_body()).await.map(drop)
+    }
+
+    async fn document<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        payload: Payload,
+        key: Option<String>,
+    ) -> Result<T, Failure> {
+        let started = Instant::now();
+        loop {
+            let answer = self
+                .answer(method.clone(), path, payload.clone(), key.clone())
+                .await?;
+            match read_whole(answer.into_body()).await {
+                Ok(bytes) => {
+                    return serde_json::from_slice(&bytes).map_err(|error| {
+                        Failure::error(format!(
+                            "{} answered {path} with something else than expected: {error}",
+                            self.url()
+                        ))
+                        .hint("compare `platform --version` here and there")
+                    });
+                }
+                // The answer broke off half-way: the same question with the same key is safe.
+                Err(failure) if started.elapsed() >= self.patience => return Err(failure),
+                Err(_) => tokio::time::sleep(FIRST_PAUSE).await,
+            }
+        }
+    }
+
+    /// One question, asked until it is answered or patience ends. Every call of this client may be
+    /// repeated: reads change nothing, and changes carry their key.
+    async fn answer(
+        &self,
+        method: Method,
+        path: &str,
+        payload: Payload,
+        key: Option<String>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let started = Instant::now();
+        let mut pause = FIRST_PAUSE;
+        let mut client = self.clone();
+        loop {
+            let failure = match client
+                .once(method.clone(), path, &payload, key.as_deref())
+                .await
+            {
+                Ok(answer) => return Ok(answer),
+                Err(failure) if failure.body.code == "unavailable" => failure,
+                Err(failure) => return Err(failure),
+            };
+            if started.elapsed() + pause > self.patience {
+                return Err(failure);
+            }
+            // A coordinator that is cut off from the others answers, and can do nothing.
+            client.connector.try_another();
+            client.http = connected_by(&client.connector);
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    async fn once(
+        &self,
+        method: Method,
+        path: &str,
+        payload: &Payload,
+        key: Option<&str>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let changes = key.is_some();
+        let mut request = self.request(&method, path);
+        if let Some(key) = key {
+            request = request.header(IDEMPOTENCY_KEY, key);
+        }
+        match payload {
+            Payload::Empty => {}
+            Payload::Memory { media, .. } => request = request.header(header::CONTENT_TYPE, *media),
+            Payload::File { size_bytes, .. } => {
+                request = request
+                    .header(header::CONTENT_TYPE, "application/octet-stream")
+                    .header(header::CONTENT_LENGTH, *size_bytes);
+            }
+        }
+        let request = request
+            .body(body(payload))
+            .map_err(|error| Failure::usage(format!("cannot ask {}: {error}", self.url())))?;
+        let large = matches!(payload, Payload::File { .. });
+        let asked = self.http.request(request);
+        let answered = if large {
+            asked.await
+        } else {
+            match tokio::time::timeout(ANSWER_WITHIN, asked).await {
+                Ok(answered) => answered,
+                Err(_) => return Err(self.silent("no answer within 60 s", changes)),
+            }
+        };
+        self.judged(method, path, answered, changes).await
+    }
+
+    /// Opens a call of which both bodies go on at once. It is made once: whoever makes it has asked something else
+    /// before, and so knows that somebody answers.
+    pub async fn duplex(
+        &self,
+        path: &str,
+        sending: mpsc::Receiver<Bytes>,
+    ) -> Result<Incoming, Failure> {
+        let frames = ReceiverStream::new(sending).map(|bytes| Ok(Frame::data(bytes)));
+        let request = self
+            .request(&Method::POST, path)
+            .body(StreamBody::new(frames).boxed_unsync())
+            .map_err(|error| Failure::usage(format!("cannot ask {}: {error}", self.url())))?;
+        let answered = self.http.request(request).await;
+        let answer = self.judged(Method::POST, path, answered, false).await?;
+        Ok(answer.into_body())
+    }
+
+    fn request(&self, method: &Method, path: &str) -> http::request::Builder {
+        Request::builder()
+            .method(method.clone())
+            .uri(format!("{}{path}", self.base))
+            .header(
+                header::AUTHORIZATION,
+                format!("Bearer {}", self.endpoint.token),
+            )
+            .header(
+                header::USER_AGENT,
+                concat!("platform/", env!("CARGO_PKG_VERSION")),
+            )
+    }
+
+    async fn judged(
+        &self,
+        method: Method,
+        path: &str,
+        answered: Result<Response<Incoming>, legacy::Error>,
+        changes: bool,
+    ) -> Result<Response<Incoming>, Failure> {
+        let answer = answered.map_err(|error| {
+            // A connection that was refused carried nothing: only then is the outcome known.
+            let unknown = changes && !error.is_connect();
+            self.silent(&why_silent(&error), unknown)
+        })?;
+        // Other paths are those of served models, at a gateway.
+        if path.starts_with("/v1/")
+            && answer.status() != StatusCode::UNAUTHORIZED
+            && !answer.status().is_server_error()
+            && let Ok(mut reached) = REACHED.lock()
+        {
+            *reached = Some(self.endpoint.clone());
+        }
+        if answer.status().is_success() {
+            Ok(answer)
+        } else {
+            Err(self.refusal(method, path, answer).await)
+        }
+    }
+
+    fn silent(&self, why: &str, unknown: bool) -> Failure {
+        let failure = Failure::unavailable(format!(
+            "no answer from the platform at {}: {why}",
+            self.url()
+        ));
+        if unknown {
+            failure.hint(
+                "it may or may not have been done: look with `platform ps` before asking again",
+            )
+        } else {
+            failure.hint("is it running? start it with `platform up`, or name another with --url")
+        }
+    }
+
+    async fn refusal(&self, method: Method, path: &str, answer: Response<Incoming>) -> Failure {
+        let status = answer.status();
+        let bytes = read_whole(answer.into_body()).await.unwrap_or_default();
+        if let Ok(body) = serde_json::from_slice::<ErrorBody>(&bytes) {
+            let anonymous = body.code == "unauthenticated" && body.hint.is_none();
+            let failure = Failure::from_server(body);
+            return if anonymous {
+                failure.hint("platform login --url URL")
+            } else {
+                failure
+            };
+        }
+        // A HEAD has no body, and whoever else answers has words of its own: a model's server, a proxy.
+        let code = match status {
+            StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => "invalid",
+            StatusCode::UNAUTHORIZED => "unauthenticated",
+            StatusCode::FORBIDDEN => "forbidden",
+            StatusCode::NOT_FOUND => "not-found",
+            StatusCode::PAYLOAD_TOO_LARGE => "too-large",
+            StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::BAD_GATEWAY
+            | StatusCode::GATEWAY_TIMEOUT => "unavailable",
+            _ => "internal",
+        };
+        let message = match own_words(&bytes) {
+            Some(words) => words,
+            None => format!("{} answered {method} {path} with {status}", self.url()),
+        };
+        Failure::from_server(ErrorBody {
+            code: code.to_owned(),
+            message,
+            ..ErrorBody::default()
+        })
+    }
+}
+
+/// Why somebody refused who does not answer as the platform does: the one text of a JSON object that says so.
+fn own_words(answer: &[u8]) -> Option<String> {
+    let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
+    let mut words = ["error", "message", "detail"].iter();
+    let words = words.find_map(|key| answer.get(key)?.as_str())?;
+    let words = plain(words.trim());
+    (!words.is_empty()).then_some(words)
+}
+
+fn body(payload: &Payload) -> Body {
+    match payload {
+        Payload::Empty => Full::new(Bytes::new())
+            .map_err(|never| match never {})
+            .boxed_unsync(),
+        Payload::Memory { bytes, .. } => Full::new(bytes.clone())
+            .map_err(|never| match never {})
+            .boxed_unsync(),
+        Payload::File {
+            file,
+            size_bytes,
+            progress,
+        } => {
+            let (file, size_bytes, progress) =
+                (Arc::clone(file), *size_bytes, Arc::clone(progress));
+            let frames = futures::stream::try_unfold(0u64, move |offset| {
+                let (file, progress) = (Arc::clone(&file), Arc::clone(&progress));
+                async move {
+                    progress(offset);
+                    if offset >= size_bytes {
+                        return Ok(None);
+                    }
+                    // A quarter of a MiB: large enough to cost nothing, small enough for a smooth bar.
+                    let mut chunk = vec![0; (size_bytes - offset).min(256 << 10) as usize];
+                    file.read_exact_at(&mut chunk, offset)?;
+                    let next = offset + chunk.len() as u64;
+                    Ok::<_, std::io::Error>(Some((Frame::data(Bytes::from(chunk)), next)))
+                }
+            });
+            StreamBody::new(frames).boxed_unsync()
+        }
+    }
+}
+
+async fn read_whole(mut body: Incoming) -> Result<Bytes, Failure> {
+    let mut whole = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            Failure::unavailable(format!("the answer broke off: {}", why_silent(&error)))
+        })?;
+        if let Ok(chunk) = frame.into_data() {
+            if whole.len() + chunk.len() > LARGEST_ANSWER_BYTES {
+                return Err(Failure::error("the answer is larger than 256 MiB")
+                    .hint("ask for less with --limit"));
+            }
+            whole.extend_from_slice(&chunk);
+        }
+    }
+    Ok(whole.into())
+}
+
+/// Why there was no answer, in words.
+pub fn why_silent(error: &(dyn std::error::Error + 'static)) -> String {
+    let root_cause = platform_transport::root_cause(error);
+    match root_cause
+        .downcast_ref::<std::io::Error>()
+        .map(std::io::Error::kind)
+    {
+        Some(std::io::ErrorKind::ConnectionRefused) => "connection refused".to_owned(),
+        Some(std::io::ErrorKind::ConnectionReset | std::io::ErrorKind::BrokenPipe) => {
+            "the connection was cut".to_owned()
+        }
+        _ => root_cause.to_string(),
+    }
+}
+
+fn connected_by(connector: &Connector) -> legacy::Client<Connector, Body> {
+    legacy::Client::builder(TokioExecutor::new()).build(connector.clone())
+}
+
+/// A token in clear text must not leave the machine, so plain HTTP goes to loopback only.
+fn check_url(url: &str, has_authority: bool) -> Result<http::Uri, Failure> {
+    let wrong = |why: &str| {
+        Failure::usage(format!("cannot use the address `{url}`: {why}"))
+            .allowed("http://127.0.0.1:PORT, or https://HOST:PORT of a cluster")
+    };
+    let uri: http::Uri = url.parse().map_err(|_| wrong("it is not a URL"))?;
+    let is_encrypted = match uri.scheme_str() {
+        Some("http") => false,
+        Some("https") if has_authority => true,
+        Some("https") => {
+            return Err(wrong("the cluster's authority is not known here").hint(format!(
+                "platform login --url {url} --authority FINGERPRINT, as `platform cluster status` prints it"
+            )));
+        }
+        _ => return Err(wrong("it does not start with http:// or https://")),
+    };
+    if uri.path() != "/" && !uri.path().is_empty() || uri.query().is_some() {
+        return Err(wrong("it has a path"));
+    }
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let loopback = host == "localhost"
+        || host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback());
+    if !loopback && !is_encrypted {
+        return Err(
+            wrong("without TLS the token would cross the network in the clear")
+                .hint("tunnel: ssh -L 7477:127.0.0.1:7477 HOST"),
+        );
+    }
+    Ok(uri)
+}
+
+/// A key that nobody else draws.
+fn new_key() -> Result<String, Failure> {
+    random_hex(16)
+}
+
+/// So many random bytes, in hexadecimal.
+pub fn random_hex(bytes: usize) -> Result<String, Failure> {
+    let mut random = vec![0u8; bytes];
+    getrandom::fill(&mut random)
+        .map_err(|error| Failure::error(format!("no randomness from the system: {error}")))?;
+    Ok(hex::encode(random))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whoever_answers_in_words_of_its_own_is_quoted() {
+        for (answer, words) in [
+            (
+                r#"{"error": "column age is missing"}"#,
+                Some("column age is missing"),
+            ),
+            (
+                r#"{"detail": " no rows\u001b[2J "}"#,
+                Some("no rows\u{fffd}[2J"),
+            ),
+            (
+                r#"{"error": "has NaN.\nTakes none"}"#,
+                Some("has NaN. Takes none"),
+            ),
+            (r#"{"error": {"code": 1}}"#, None),
+            (r#"{"error": ""}"#, None),
+            ("<html>", None),
+            ("", None),
+        ] {
+            assert_eq!(own_words(answer.as_bytes()).as_deref(), words, "{answer}");
+        }
+    }
+
+    #[test]
+    fn a_token_never_crosses_the_network_in_the_clear() {
+        for good in [
+            "http://127.0.0.1:7477",
+            "http://localhost:1",
+            "http://[::1]:7477",
+        ] {
+            assert!(check_url(good, false).is_ok(), "{good}");
+        }
+        assert!(check_url("https://10.0.0.1:7477", true).is_ok());
+        let refused: String = [
+            "http://10.0.0.1:7477",
+            "https://platform",
+            "ftp://x",
+            "127.0.0.1:7477",
+            "http://127.0.0.1/x",
+            "http://a b",
+        ]
+        .iter()
+        .map(|url| format!("{}\n", check_url(url, false).expect_err(url)))
+        .collect();
+        insta::assert_snapshot!(refused);
+    }
+
+    #[test]
+    fn paths_and_queries_are_escaped() {
+        assert_eq!(escape("../a b"), "..%2Fa%20b");
+        assert_eq!(
+            with_query(
+                "/v1/runs",
+                &[("tag", Some("team=a&b".to_owned())), ("user", None)]
+            ),
+            "/v1/runs?tag=team%3Da%26b"
+        );
+    }
+}

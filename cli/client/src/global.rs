@@ -1,0 +1,71 @@
+//! Flags that every command has, and what they lead to: the platform that is asked, and by which token.
+
+use crate::client::Client;
+use crate::config::{self, Endpoint};
+use clap::Args;
+use cli_output::failure::Failure;
+use cli_output::{Colour, Printer, terminal};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+/// Heading of the flags that every command has.
+const HEADING: &str = "Global options";
+
+/// Flags of every command.
+#[derive(Debug, Clone, Args)]
+pub struct Global {
+    /// Server URL [default: saved by `up` or `login`]
+    #[arg(long, global = true, env = "PLATFORM_URL", hide_env_values = true, value_name = "URL", help_heading = HEADING)]
+    pub url: Option<String>,
+    /// Bearer token [default: saved by `up` or `login`]
+    #[arg(long, global = true, env = "PLATFORM_TOKEN", hide_env_values = true, value_name = "TOKEN", help_heading = HEADING)]
+    pub token: Option<String>,
+    /// Read the token from a file, which keeps it out of the process list; `-` reads standard input or prompts
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    pub token_file: Option<PathBuf>,
+    /// Print JSON: one document, or one line per event
+    #[arg(long, global = true, help_heading = HEADING)]
+    pub json: bool,
+    /// Print only results, without notes or progress
+    #[arg(long, short, global = true, help_heading = HEADING)]
+    pub quiet: bool,
+    /// When to use colour; `auto` also respects NO_COLOR
+    #[arg(long, global = true, value_name = "WHEN", default_value = "auto", hide_possible_values = true, help_heading = HEADING)]
+    pub color: Colour,
+}
+
+/// The token that was typed, or read from standard input. Neither can be read a second time when a process starts
+/// itself again.
+pub static TYPED_TOKEN: OnceLock<String> = OnceLock::new();
+
+impl Global {
+    /// The same flags with the token that --token-file names.
+    pub fn with_token(mut self, printer: &Printer) -> Result<Self, Failure> {
+        if let Some(file) = self.token_file.take() {
+            let token = terminal::secret_in(printer, &file, "token")?;
+            if file == Path::new("-") {
+                TYPED_TOKEN.get_or_init(|| token.clone());
+            }
+            self.token = Some(token);
+        }
+        self.token = self.token.or_else(|| TYPED_TOKEN.get().cloned());
+        Ok(self)
+    }
+
+    /// Where the platform answers, and the token for it.
+    pub fn endpoint(&self) -> Result<Endpoint, Failure> {
+        let file = config::home().and_then(|home| config::read_client_file(&home));
+        // With both flags the file is not needed, so what is wrong with it does not matter.
+        let file = match (self.url.is_some() && self.token.is_some(), file) {
+            (_, Ok(file)) => file,
+            (true, Err(_)) => None,
+            (false, Err(failure)) => return Err(failure),
+        };
+        config::endpoint(self.url.as_deref(), self.token.as_deref(), file)
+    }
+
+    /// A client of that platform.
+    pub fn client(&self) -> Result<Client, Failure> {
+        Client::new(self.endpoint()?)
+    }
+}

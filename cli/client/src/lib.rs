@@ -1,0 +1,15 @@
+//! The API client of the command line, its configuration, and the parsers of option values.
+
+mod authority;
+pub mod checksum;
+pub mod client;
+pub mod config;
+mod global;
+pub mod parse;
+mod paths;
+pub mod time_zone;
+
+pub use authority::fetch_authority;
+pub use client::{Client, Payload, random_hex, reached, why_silent};
+pub use global::{Global, TYPED_TOKEN};
+pub use paths::{escape, is_array, run_path, with_query};

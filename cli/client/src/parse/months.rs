@@ -1,0 +1,70 @@
+//! Months as people name them: `2026-11`, `last`, `this`.
+
+use cli_output::failure::Failure;
+use coordinator::calendar::parse_month;
+use platform_spec::{Date, Zone};
+
+/// A month, before the time zone and the clock are known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MonthChoice {
+    /// The current one.
+    This,
+    /// The one before it.
+    Last,
+    /// The one of this date.
+    Of(Date),
+}
+
+impl MonthChoice {
+    /// A date within it.
+    pub fn date(self, zone: &Zone, now_us: u64) -> Date {
+        let today = zone.date(now_us);
+        match self {
+            Self::This => today,
+            Self::Last => zone.date(zone.month(today).0.saturating_sub(1)),
+            Self::Of(date) => date,
+        }
+    }
+}
+
+/// Reads one.
+pub fn choice(text: &str) -> Result<MonthChoice, Failure> {
+    match text.trim() {
+        "this" => Ok(MonthChoice::This),
+        "last" => Ok(MonthChoice::Last),
+        month => parse_month(month).map(MonthChoice::Of).ok_or_else(|| {
+            Failure::usage(format!("`{text}` is not a month")).allowed("2026-11, last, this")
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse::moment_us;
+
+    #[test]
+    fn months_and_dates_are_those_of_the_platforms_time_zone() {
+        let berlin = coordinator::calendar::look_up("Europe/Berlin").unwrap();
+        let utc = |text| moment_us(text, 0, &Zone::default()).unwrap();
+        let new_year_us = utc("2026-12-31T23:30");
+        let month = |text, zone| choice(text).unwrap().date(zone, new_year_us).month_text();
+        assert_eq!(
+            [month("this", &berlin), month("last", &berlin)],
+            ["2027-01", "2026-12"]
+        );
+        assert!(choice("november").is_err());
+        for (text, in_utc) in [
+            ("2026-12", "2026-11-30T23:00"),
+            ("2026-07-01", "2026-06-30T22:00"),
+            ("2026-07-01 08:30 Europe/Berlin", "2026-07-01T06:30"),
+            ("2026-07-01 UTC", "2026-07-01"),
+            ("2026-07-01T08:30-04:00", "2026-07-01T12:30"),
+            // Shown twice, and skipped.
+            ("2026-10-25T02:30", "2026-10-25T00:30"),
+            ("2026-03-29T02:30", "2026-03-29T01:00"),
+        ] {
+            assert_eq!(moment_us(text, 0, &berlin).unwrap(), utc(in_utc), "{text}");
+        }
+    }
+}

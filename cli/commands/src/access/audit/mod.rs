@@ -1,0 +1,170 @@
+//! `platform audit`: who changed what, and whether the telling was changed afterwards.
+
+mod chain;
+mod verify;
+
+use clap::{Args, Subcommand, ValueEnum};
+use cli_client::{Client, parse, time_zone, with_query};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use cli_views::audit;
+use platform_proto::http::{AuditPage, FromBooks};
+use verify::{PAGE, verify};
+
+/// `platform audit`.
+#[derive(Debug, Subcommand)]
+pub enum Audit {
+    /// List audit log entries, newest first
+    #[command(after_help = "\
+Examples:
+  # all that was done to a run
+  platform audit list --subject run-17
+
+  platform audit list --actor user:ana --since 7d
+
+  # who changed the policy, and to what (--json has it all)
+  platform audit list --action policy.set
+
+Everyone sees what they did themselves, a platform administrator what anybody did.")]
+    List {
+        /// Which
+        #[command(flatten)]
+        which: Which,
+        /// How many
+        #[arg(long, short = 'n', value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        limit: u32,
+        /// Only older than this entry; the page before ends by naming it
+        #[arg(long, value_name = "ENTRY")]
+        before: Option<u64>,
+    },
+    /// Verify the audit log's hash chain on this machine
+    #[command(after_help = "\
+Each entry carries the hash of what it says and of the entry before it. All are read and hashed anew, \
+and the last is compared with the one that the coordinators agreed on. Exits with 1 when one does not \
+fit, and names the first.")]
+    Verify,
+    /// Export the entries of a period, oldest first
+    #[command(after_help = "\
+Examples:
+  platform audit export --since 2026-11-01 --until 2026-12-01 > november.csv
+  platform audit export --format jsonl --actor user:ana | jq .action")]
+    Export {
+        /// Which
+        #[command(flatten)]
+        which: Which,
+        /// For spreadsheets, or one JSON object a line, exactly as it was hashed
+        #[arg(long, value_name = "FORMAT", default_value = "csv")]
+        format: Format,
+    },
+}
+
+/// Which entries.
+#[derive(Debug, Args)]
+pub struct Which {
+    /// Only what this one did: user:ana, agent:node-1, leader
+    #[arg(long, value_name = "ACTOR")]
+    pub actor: Option<String>,
+    /// Only this kind of change: run.submit, quota.set, node.drain
+    #[arg(long, value_name = "ACTION")]
+    pub action: Option<String>,
+    /// Only what was done to this one: run-17, a node, a tenant
+    #[arg(long, value_name = "SUBJECT")]
+    pub subject: Option<String>,
+    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    pub since: Option<String>,
+    /// Until when [default: now]
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    pub until: Option<String>,
+}
+
+/// How to write exported entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// For spreadsheets.
+    Csv,
+    /// For programs.
+    Jsonl,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Audit) -> Outcome {
+    match verb {
+        Audit::List {
+            which,
+            limit,
+            before,
+        } => list(client, printer, &which, limit, before).await,
+        Audit::Verify => verify(client, printer).await,
+        Audit::Export { which, format } => export(client, printer, &which, format).await,
+    }
+}
+
+impl Which {
+    /// As query parameters.
+    async fn query(&self, client: &Client) -> Result<Vec<(&'static str, Option<String>)>, Failure> {
+        let now_us = amounts::now_us();
+        let mut query = vec![
+            ("actor", self.actor.clone()),
+            ("action", self.action.clone()),
+            ("subject", self.subject.clone()),
+        ];
+        for (name, text) in [("since_us", &self.since), ("until_us", &self.until)] {
+            if let Some(text) = text {
+                let at_us = time_zone::moment_us(client, text, now_us).await?;
+                query.push((name, Some(at_us.to_string())));
+            }
+        }
+        Ok(query)
+    }
+}
+
+async fn list(
+    client: &Client,
+    printer: &Printer,
+    which: &Which,
+    limit: u32,
+    before: Option<u64>,
+) -> Outcome {
+    let mut query = which.query(client).await?;
+    query.push(("limit", Some(limit.to_string())));
+    query.push(("before", before.map(|before| before.to_string())));
+    let page: FromBooks<AuditPage> = client.get(&with_query("/v1/audit", &query)).await?;
+    let is_full = page.report.entries.len() == limit as usize;
+    printer.report(&page, |paint| audit::entries(&page.report, is_full, paint))?;
+    Ok(exit::DONE)
+}
+
+/// Reads page by page, so that a year needs no more memory than a day.
+async fn export(client: &Client, printer: &Printer, which: &Which, format: Format) -> Outcome {
+    let filter = which.query(client).await?;
+    let as_csv = format == Format::Csv && !printer.json;
+    if as_csv {
+        printer.text(audit::CSV_HEAD);
+    }
+    let (mut after, mut count) = (0, 0);
+    loop {
+        let mut query = filter.clone();
+        query.push(("after", Some(after.to_string())));
+        query.push(("limit", Some(PAGE.to_string())));
+        let books: FromBooks<AuditPage> = client.get(&with_query("/v1/audit", &query)).await?;
+        let page = books.report;
+        if as_csv {
+            printer.text(&audit::csv_rows(&page.entries));
+        } else {
+            printer.text(&audit::json_lines(&page.entries)?);
+        }
+        count += page.entries.len();
+        match page.entries.last() {
+            Some(last) if page.entries.len() == PAGE as usize => after = last.sequence,
+            _ => {
+                printer.note(&format!("{count} entries"));
+                if page.waiting > 0 {
+                    printer.note(&audit::waiting(page.waiting));
+                }
+                printer.missing(books.missing.as_ref());
+                return Ok(exit::DONE);
+            }
+        }
+    }
+}

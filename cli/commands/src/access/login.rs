@@ -1,0 +1,205 @@
+//! Who asks: `whoami`, `login`, `logout`.
+
+use super::invitation::Link;
+use super::open::opener;
+use super::sso_login;
+use clap::Args;
+use cli_client::config::{self, ClientFile, Endpoint};
+use cli_client::{Client, Global, escape, fetch_authority};
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::{Printer, terminal};
+use http::Method;
+use platform_proto::http::{
+    InvitationAnswer, SIGN_ON_CLI_PREFIX, SignOnOffer, TokenCreated, TokenView, Whoami,
+};
+use serde_json::json;
+use std::io::IsTerminal as _;
+
+const LOGIN_EXAMPLES: &str = "\
+Examples:
+  # with the link of an invitation
+  platform login 'https://one:7477/#invitation=…'
+
+  # by the sign-on provider; without one, asks for the token
+  platform login --url http://127.0.0.1:7477
+
+  # on a machine without a browser
+  platform login --device
+
+  platform login --url https://one:7477,https://two:7477 --authority FINGERPRINT
+  platform login --url http://127.0.0.1:7477 --token-file token.txt";
+
+/// Sent in place of a token to the routes that need none.
+const NO_TOKEN: &str = "none";
+
+/// `platform login`.
+#[derive(Debug, Args)]
+#[command(after_help = LOGIN_EXAMPLES)]
+pub struct Login {
+    /// Link of an invitation, as `platform invite` prints it
+    #[arg(value_name = "LINK", conflicts_with = "authority")]
+    pub link: Option<String>,
+    /// Your name on the platform, with an invitation [default: your name on this machine]
+    #[arg(long, value_name = "USER", requires = "link")]
+    pub user: Option<String>,
+    /// SHA-256 of a cluster's authority, as `platform cluster status` prints it: only whom it has
+    /// certified is trusted
+    #[arg(long, value_name = "FINGERPRINT")]
+    pub authority: Option<String>,
+    /// Sign on in a browser on this machine [default on a terminal, if the platform has a provider]
+    #[arg(long, conflicts_with_all = ["link", "device"])]
+    pub browser: bool,
+    /// Sign on by a code that you confirm in a browser anywhere [default where there is no screen]
+    #[arg(long, conflicts_with = "link")]
+    pub device: bool,
+}
+
+/// `platform whoami`.
+pub async fn whoami(client: &Client, printer: &Printer) -> Outcome {
+    let whoami: Whoami = client.get("/v1/whoami").await?;
+    printer.result(&whoami, |_| cli_views::whoami(&whoami, client.url()))?;
+    Ok(exit::DONE)
+}
+
+/// `platform login`.
+pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
+    if let Some(link) = &args.link {
+        let endpoint = accept(&Link::parse(link)?, args.user).await?;
+        return remember(printer, endpoint).await;
+    }
+    let known = config::read_client_file(&config::home()?).ok().flatten();
+    let known_url = known.as_ref().map(|file| file.url.clone());
+    let url = global.url.clone().or(known_url).ok_or_else(|| {
+        Failure::usage("no --url, and no platform was known here before")
+            .hint("platform login --url URL")
+    })?;
+    let mut endpoint: Endpoint = config::endpoint(Some(&url), Some(NO_TOKEN), None)?;
+    endpoint.authority = match &args.authority {
+        Some(fingerprint) => Some(fetch_authority(&endpoint.url, fingerprint).await?),
+        None => known
+            .filter(|file| file.url == endpoint.url)
+            .and_then(|file| file.authority),
+    };
+    let token = get_token(global, printer, &args, &Client::new(endpoint.clone())?).await?;
+    endpoint.token = config::endpoint(Some(&url), Some(token.trim()), None)?.token;
+    remember(printer, endpoint).await
+}
+
+/// The token to log in with: from the provider, a flag, or standard input.
+async fn get_token(
+    global: &Global,
+    printer: &Printer,
+    args: &Login,
+    client: &Client,
+) -> Result<String, Failure> {
+    if !args.browser && !args.device {
+        if let Some(token) = &global.token {
+            return Ok(token.clone());
+        }
+        // Scripts pipe a token in, whether the platform has a provider or not.
+        if !std::io::stdin().is_terminal() || !has_provider(client).await? {
+            return terminal::read_secret(printer, "token (from `platform tokens create`)");
+        }
+    }
+    match args.browser || !args.device && opener().is_some() {
+        true => sso_login::by_browser(client, printer).await,
+        false => sso_login::by_device(client, printer).await,
+    }
+}
+
+async fn has_provider(client: &Client) -> Result<bool, Failure> {
+    match client.get::<SignOnOffer>("/v1/sign-on").await {
+        Ok(offer) => Ok(offer.start_url.is_some()),
+        // A coordinator of an earlier version wants a token for every route that it does not know.
+        Err(failure) if failure.body.code == "unauthenticated" => Ok(false),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// A token of their own for a newcomer, and where to use it.
+async fn accept(link: &Link, user: Option<String>) -> Result<Endpoint, Failure> {
+    let user = user.or_else(|| std::env::var("USER").ok());
+    let user = user.ok_or_else(|| {
+        Failure::usage("this machine does not say who you are").hint("add --user NAME")
+    })?;
+    let authority = match &link.authority {
+        Some(fingerprint) => Some(fetch_authority(&link.url, fingerprint).await?),
+        None => None,
+    };
+    let endpoint = Endpoint {
+        url: link.url.clone(),
+        token: link.secret.clone(),
+        authority,
+    };
+    let answer = InvitationAnswer {
+        invitation: link.secret.clone(),
+        user,
+    };
+    let client = Client::new(endpoint.clone())?;
+    let accepted = client.change(Method::POST, "/v1/invitations/accept", &answer);
+    let TokenCreated { secret, .. } = accepted.await?;
+    Ok(Endpoint {
+        token: secret,
+        ..endpoint
+    })
+}
+
+/// Tries the token, then keeps it.
+async fn remember(printer: &Printer, endpoint: Endpoint) -> Outcome {
+    let client = Client::new(endpoint.clone())?;
+    let whoami = match client.change(Method::POST, "/v1/login", &json!({})).await {
+        // A coordinator of an earlier version notes no logins.
+        Err(Failure {
+            exit: exit::NOT_FOUND,
+            ..
+        }) => client.get("/v1/whoami").await?,
+        answer => answer?,
+    };
+    let path = config::write_client_file(
+        &config::home()?,
+        &ClientFile {
+            url: endpoint.url.clone(),
+            token: endpoint.token,
+            authority: endpoint.authority,
+        },
+    )?;
+    printer.result(&whoami, |_| cli_views::whoami(&whoami, &endpoint.url))?;
+    printer.note(&format!("remembered in {}", path.display()));
+    printer.note("a first model, step by step: platform start");
+    Ok(exit::DONE)
+}
+
+/// `platform logout`.
+pub async fn logout(printer: &Printer) -> Outcome {
+    let known = config::read_client_file(&config::home()?).ok().flatten();
+    // The platform would go on renewing the token of a sign-on. Other tokens may be in use elsewhere.
+    if let Some(file) = known.filter(|file| file.token.starts_with(SIGN_ON_CLI_PREFIX))
+        && let Err(failure) = revoke_own(file).await
+        && failure.body.code != "unauthenticated"
+    {
+        printer.say(&format!(
+            "warning: the token was not revoked: {}",
+            failure.body.message
+        ));
+    }
+    let path = config::client_file(&config::home()?);
+    match std::fs::remove_file(&path) {
+        Ok(()) => printer.note(&format!("forgot the token in {}", path.display())),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            printer.note("no token was kept here")
+        }
+        Err(error) => return Err(on_path("remove", &path)(error)),
+    }
+    if printer.json {
+        printer.document(&serde_json::json!({}))?;
+    }
+    Ok(exit::DONE)
+}
+
+async fn revoke_own(file: ClientFile) -> Result<TokenView, Failure> {
+    let client = Client::new(config::endpoint(None, None, Some(file))?)?;
+    let whoami: Whoami = client.get("/v1/whoami").await?;
+    client
+        .delete(&format!("/v1/tokens/{}", escape(&whoami.token)))
+        .await
+}

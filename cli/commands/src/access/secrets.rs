@@ -1,0 +1,117 @@
+//! `platform secrets`.
+
+use clap::Subcommand;
+use cli_client::{Client, escape};
+use cli_output::failure::{Failure, Outcome, exit, read_text};
+use cli_output::{Printer, amounts, terminal};
+use http::Method;
+use platform_proto::http::{SecretList, SecretRequest, SecretView, Whoami};
+use std::path::{Path, PathBuf};
+
+/// `platform secrets`.
+#[derive(Debug, Subcommand)]
+pub enum Secrets {
+    /// List the names of a tenant's secrets; values are never shown
+    List {
+        /// Tenant [default: yours]
+        #[arg(long, value_name = "TENANT")]
+        tenant: Option<String>,
+    },
+    /// Create or replace a secret
+    #[command(after_help = "\
+Examples:
+  # asks for the value, and does not show it
+  platform secrets set HF_TOKEN
+
+  pass show wandb | platform secrets set WANDB_API_KEY
+  platform secrets set s3.json --from-file key.json
+
+  # where the script says platform.secret(\"HF_TOKEN\")
+  platform run --secret HF_TOKEN --tag team=nlp train.py
+
+A run gets its secrets as files in memory, in the folder that PLATFORM_SECRETS names.")]
+    Set {
+        /// What runs ask for: letters, digits, `_`, `-`, `.`
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Tenant whose runs may read it [default: yours]
+        #[arg(long, value_name = "TENANT")]
+        tenant: Option<String>,
+        /// File with the value, kept as it is [default: standard input]
+        #[arg(long, value_name = "FILE")]
+        from_file: Option<PathBuf>,
+    },
+    /// Remove a secret; waiting runs that need it will fail
+    ///
+    /// Runs that already have the secret continue.
+    Remove {
+        /// Secret
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Its tenant [default: yours]
+        #[arg(long, value_name = "TENANT")]
+        tenant: Option<String>,
+    },
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Secrets) -> Outcome {
+    match verb {
+        Secrets::List { tenant } => list(client, printer, tenant).await,
+        Secrets::Set {
+            name,
+            tenant,
+            from_file,
+        } => set(client, printer, &name, tenant, from_file.as_deref()).await,
+        Secrets::Remove { name, tenant } => remove(client, printer, &name, tenant).await,
+    }
+}
+
+/// URL path of a tenant's secrets; the caller's own tenant unless one is named.
+async fn path(client: &Client, tenant: Option<String>) -> Result<String, Failure> {
+    let tenant = match tenant {
+        Some(tenant) => tenant,
+        None => client.get::<Whoami>("/v1/whoami").await?.tenant,
+    };
+    Ok(format!("/v1/tenants/{}/secrets", escape(&tenant)))
+}
+
+async fn list(client: &Client, printer: &Printer, tenant: Option<String>) -> Outcome {
+    let list: SecretList = client.get(&path(client, tenant).await?).await?;
+    printer.result(&list, |paint| {
+        cli_views::secrets(&list, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn set(
+    client: &Client,
+    printer: &Printer,
+    name: &str,
+    tenant: Option<String>,
+    from_file: Option<&Path>,
+) -> Outcome {
+    let value = match from_file {
+        Some(file) => read_text(file)?,
+        None => terminal::read_secret(printer, &format!("value of {name}"))?,
+    };
+    let path = format!("{}/{}", path(client, tenant).await?, escape(name));
+    let request = SecretRequest { value };
+    let secret: SecretView = client.change(Method::PUT, &path, &request).await?;
+    printer.result(&secret, |_| {
+        format!(
+            "{} is kept for runs of {}: platform run --secret {}\n",
+            secret.name, secret.tenant, secret.name
+        )
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn remove(client: &Client, printer: &Printer, name: &str, tenant: Option<String>) -> Outcome {
+    let path = format!("{}/{}", path(client, tenant).await?, escape(name));
+    let secret: SecretView = client.delete(&path).await?;
+    printer.result(&secret, |_| {
+        format!("{} of {} is forgotten\n", secret.name, secret.tenant)
+    })?;
+    Ok(exit::DONE)
+}

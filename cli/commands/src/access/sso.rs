@@ -1,0 +1,314 @@
+//! `platform sign-on`: the provider, the mapping of its groups, and the accounts of the people who use it.
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, parse};
+use cli_output::failure::{Failure, Outcome, exit, read_text};
+use cli_output::{Printer, amounts, terminal};
+use http::Method;
+use platform_proto::http::{
+    AccountLink, AccountList, AccountRevocation, AccountView, GroupMapping, PolicyView,
+    SignOnChange, SignOnChanged, SignOnPolicy,
+};
+use std::path::{Path, PathBuf};
+
+const DEFAULT_TOKEN_LIFE_MS: u64 = 3_600 * 1000;
+
+/// `platform sign-on`.
+#[derive(Debug, Subcommand)]
+pub enum SignOn {
+    /// Show the identity provider and the group mapping
+    Show,
+    /// Update the provider or mapping; omitted settings stay unchanged
+    #[command(after_help = "\
+Examples:
+  platform sign-on set --issuer https://id.example --client-id platform \\
+      --client-secret-file secret.txt --group ml-nlp=nlp
+  platform sign-on set --group ml-platform=default:platform-admin \\
+      --no-group interns --dry-run")]
+    Set(Box<Set>),
+    /// Turn single sign-on off and revoke the access of all its users
+    Off(Care),
+    /// List the users who have logged in with single sign-on
+    Accounts,
+    /// Link a provider account to an existing or differently named user
+    Link {
+        /// User name on the platform
+        #[arg(value_name = "USER")]
+        user: String,
+        /// The provider's id of the person, as their refused login has shown it
+        #[arg(value_name = "SUBJECT")]
+        subject: String,
+        /// Check it, change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Revoke a user's tokens; the provider may let them log in again
+    Revoke {
+        /// User name
+        #[arg(value_name = "USER")]
+        user: String,
+        /// Show the account, change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// Flags of changes that can end people's access.
+#[derive(Debug, Args)]
+pub struct Care {
+    /// Say whom it would affect, change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before people lose access
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// `platform sign-on set`.
+#[derive(Debug, Args)]
+pub struct Set {
+    /// Issuer URL of the OpenID Connect provider
+    #[arg(long, value_name = "URL")]
+    issuer: Option<String>,
+    /// Client id of the platform at the provider
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// File that holds the client secret; `-` reads standard input
+    #[arg(long, value_name = "FILE")]
+    client_secret_file: Option<PathBuf>,
+    /// The client is public and has no secret
+    #[arg(long, conflicts_with = "client_secret_file")]
+    no_client_secret: bool,
+    /// Address at which browsers reach the platform [default: the one that this command uses]
+    #[arg(long, value_name = "URL")]
+    public_url: Option<String>,
+    /// Give the members of a group a tenant and a role (member, unless named); repeat for more groups
+    #[arg(long = "group", value_name = "GROUP=TENANT[:ROLE]", value_parser = mapping)]
+    groups: Vec<GroupMapping>,
+    /// Remove a group from the mapping
+    #[arg(long = "no-group", value_name = "GROUP")]
+    no_groups: Vec<String>,
+    /// Longest time for which a person who has left keeps access [default: 1h]
+    #[arg(long = "token-life", value_name = "TIME", value_parser = parse::duration_ms)]
+    token_life_ms: Option<u64>,
+    /// Scopes besides openid [default: those of profile,email,groups,offline_access that the provider offers]
+    #[arg(long, value_name = "SCOPE,...", value_delimiter = ',')]
+    scopes: Option<Vec<String>>,
+    /// The prompt parameter of logins in a browser; '' sends none [default: consent]
+    #[arg(long, value_name = "PROMPT")]
+    prompt: Option<String>,
+    /// Claim from which new accounts get their user name [default: preferred_username]
+    #[arg(long, value_name = "CLAIM")]
+    user_claim: Option<String>,
+    /// Claim that lists a person's groups [default: groups]
+    #[arg(long, value_name = "CLAIM")]
+    groups_claim: Option<String>,
+    #[command(flatten)]
+    care: Care,
+}
+
+/// Reads `GROUP=TENANT[:ROLE]`. The group may contain `=`, as names from LDAP do.
+fn mapping(text: &str) -> Result<GroupMapping, Failure> {
+    let (group, target) = text.rsplit_once('=').ok_or_else(|| {
+        Failure::usage(format!("`{text}` names no tenant"))
+            .allowed("GROUP=TENANT or GROUP=TENANT:ROLE")
+    })?;
+    let (tenant, role) = target.split_once(':').unwrap_or((target, "member"));
+    Ok(GroupMapping {
+        group: group.to_owned(),
+        tenant: tenant.to_owned(),
+        role: role.to_owned(),
+    })
+}
+
+impl Set {
+    /// The settings after this change. `url` is where the command reaches the platform.
+    fn apply(&self, before: Option<SignOnPolicy>, url: &str) -> Result<SignOnPolicy, Failure> {
+        if before.is_none() && (self.issuer.is_none() || self.client_id.is_none()) {
+            return Err(Failure::usage("the platform has no provider yet")
+                .hint("name one with --issuer URL and --client-id ID"));
+        }
+        let mut policy = before.unwrap_or_else(|| SignOnPolicy {
+            issuer: String::new(),
+            client_id: String::new(),
+            public_url: url.split(',').next().unwrap_or_default().to_owned(),
+            scopes: Vec::new(),
+            // OpenID Connect grants `offline_access` only with it.
+            prompt: "consent".to_owned(),
+            user_claim: "preferred_username".to_owned(),
+            groups_claim: "groups".to_owned(),
+            token_life_ms: DEFAULT_TOKEN_LIFE_MS,
+            groups: Vec::new(),
+        });
+        if self
+            .issuer
+            .as_ref()
+            .is_some_and(|new| *new != policy.issuer)
+        {
+            policy.scopes.clear();
+        }
+        for (setting, given) in [
+            (&mut policy.issuer, &self.issuer),
+            (&mut policy.client_id, &self.client_id),
+            (&mut policy.public_url, &self.public_url),
+            (&mut policy.prompt, &self.prompt),
+            (&mut policy.user_claim, &self.user_claim),
+            (&mut policy.groups_claim, &self.groups_claim),
+        ] {
+            if let Some(given) = given {
+                setting.clone_from(given);
+            }
+        }
+        policy.scopes = self.scopes.clone().unwrap_or(policy.scopes);
+        policy.token_life_ms = self.token_life_ms.unwrap_or(policy.token_life_ms);
+        for group in &self.no_groups {
+            let place = policy.groups.iter().position(|one| one.group == *group);
+            policy.groups.remove(place.ok_or_else(|| {
+                Failure::not_found(format!("group {group:?} is not mapped"))
+                    .hint("see the mapping with: platform sign-on show")
+            })?);
+        }
+        for new in &self.groups {
+            match policy.groups.iter_mut().find(|one| one.group == new.group) {
+                Some(old) => *old = new.clone(),
+                None => policy.groups.push(new.clone()),
+            }
+        }
+        Ok(policy)
+    }
+
+    fn client_secret(&self, printer: &Printer) -> Result<Option<String>, Failure> {
+        let Some(file) = &self.client_secret_file else {
+            return Ok(self.no_client_secret.then(String::new));
+        };
+        let secret = match file == Path::new("-") {
+            true => terminal::read_secret(printer, "client secret")?,
+            false => read_text(file)?,
+        };
+        match secret.trim() {
+            "" => Err(Failure::usage(format!(
+                "{} holds no client secret",
+                file.display()
+            ))),
+            secret => Ok(Some(secret.to_owned())),
+        }
+    }
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: SignOn) -> Outcome {
+    let mut is_dry = false;
+    match verb {
+        SignOn::Show => {
+            let policy: PolicyView = client.get("/v1/policy").await?;
+            printer.result(&policy.sign_on, |paint| {
+                cli_views::sign_on(policy.sign_on.as_ref(), paint)
+            })?;
+        }
+        SignOn::Set(args) => return change(client, printer, Some(&args), &args.care).await,
+        SignOn::Off(care) => return change(client, printer, None, &care).await,
+        SignOn::Accounts => {
+            let list: AccountList = client.get("/v1/accounts").await?;
+            printer.result(&list, |paint| {
+                cli_views::accounts(&list.accounts, amounts::now_us(), paint)
+            })?;
+        }
+        SignOn::Link {
+            user,
+            subject,
+            dry_run,
+        } => {
+            is_dry = dry_run;
+            let link = AccountLink {
+                user,
+                subject,
+                dry_run,
+            };
+            let link: AccountLink = client
+                .change(Method::POST, "/v1/accounts/link", &link)
+                .await?;
+            printer.result(&link, |_| {
+                format!("subject {:?} signs on as {}", link.subject, link.user)
+            })?;
+        }
+        SignOn::Revoke { user, dry_run } => {
+            is_dry = dry_run;
+            let request = AccountRevocation { user, dry_run };
+            let account: AccountView = client
+                .change(Method::POST, "/v1/accounts/revoke", &request)
+                .await?;
+            printer.result(&account, |paint| {
+                cli_views::accounts(std::slice::from_ref(&account), amounts::now_us(), paint)
+            })?;
+        }
+    }
+    if is_dry {
+        printer.note("nothing was changed");
+    }
+    Ok(exit::DONE)
+}
+
+/// Changes the settings, or turns sign-on off. It tries the change first, and asks if people would lose access.
+async fn change(client: &Client, printer: &Printer, set: Option<&Set>, care: &Care) -> Outcome {
+    let read: PolicyView = client.get("/v1/policy").await?;
+    let mut request = SignOnChange {
+        version: read.version,
+        sign_on: None,
+        client_secret: None,
+        dry_run: true,
+    };
+    if let Some(set) = set {
+        request.sign_on = Some(set.apply(read.sign_on, client.url())?);
+        request.client_secret = set.client_secret(printer)?;
+    }
+    let path = "/v1/policy/sign-on";
+    let mut changed: SignOnChanged = client.change(Method::PUT, path, &request).await?;
+    if !care.dry_run {
+        let losing = changed.affected.iter().filter(|account| !account.active);
+        let losing: Vec<&str> = losing.map(|account| account.user.as_str()).collect();
+        if !losing.is_empty() && !care.yes {
+            printer.confirm(&format!("end the access of {}?", losing.join(", ")))?;
+        }
+        request.dry_run = false;
+        changed = client.change(Method::PUT, path, &request).await?;
+    }
+    printer.result(&changed, |paint| {
+        let mut text = cli_views::sign_on(changed.sign_on.as_ref(), paint);
+        if !changed.affected.is_empty() {
+            text.push_str("\naffected:\n");
+            text.push_str(&cli_views::accounts(
+                &changed.affected,
+                amounts::now_us(),
+                paint,
+            ));
+        }
+        text
+    })?;
+    if care.dry_run {
+        printer.note("nothing was changed");
+    }
+    Ok(exit::DONE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_may_contain_the_separators() {
+        let read = |text| {
+            let GroupMapping {
+                group,
+                tenant,
+                role,
+            } = mapping(text).unwrap();
+            [group, tenant, role]
+        };
+        assert_eq!(read("ml=nlp"), ["ml", "nlp", "member"]);
+        assert_eq!(
+            read("CN=ML,OU=a:b=nlp:viewer"),
+            ["CN=ML,OU=a:b", "nlp", "viewer"]
+        );
+        assert!(mapping("ml").is_err());
+    }
+}

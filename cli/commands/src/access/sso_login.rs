@@ -1,0 +1,165 @@
+//! `platform login` through the platform's sign-on provider: in a browser on this machine, or by a device code.
+//!
+//! The command talks only to the coordinator, which is the provider's client.
+
+use super::open::open_in_browser;
+use cli_client::Client;
+use cli_output::Printer;
+use cli_output::failure::Failure;
+use cli_output::tables::plain;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use http::Method;
+use platform_proto::http::{LoginBegun, LoginCompletion, LoginProgress, LoginRequest};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+/// Request line and headers of a browser, with the cookies of other programs on 127.0.0.1.
+const LONGEST_REQUEST_BYTES: u64 = 128 * 1024;
+/// RFC 8628, section 3.5.
+const SLOW_DOWN_BY: Duration = Duration::from_secs(5);
+
+async fn begin(client: &Client, port: Option<u16>) -> Result<LoginBegun, Failure> {
+    let request = LoginRequest { port };
+    client
+        .change(Method::POST, "/v1/sign-on/logins", &request)
+        .await
+}
+
+async fn complete(
+    client: &Client,
+    begun: &LoginBegun,
+    query: Option<String>,
+) -> Result<LoginProgress, Failure> {
+    let ticket = begun.ticket.clone();
+    let request = LoginCompletion { ticket, query };
+    client
+        .change(Method::POST, "/v1/sign-on/tokens", &request)
+        .await
+}
+
+fn too_late() -> Failure {
+    Failure::unauthenticated("the login was not completed in time").hint("platform login")
+}
+
+/// Logs in by a code that the person confirms in any browser. Returns the token.
+pub async fn by_device(client: &Client, printer: &Printer) -> Result<String, Failure> {
+    let begun = begin(client, None).await?;
+    printer.say(&format!(
+        "open this page on any device, and confirm the code {}:\n  {}",
+        plain(begun.user_code.as_deref().unwrap_or_default()),
+        plain(&begun.url)
+    ));
+    let polling = async {
+        let mut interval = Duration::from_millis(begun.interval_ms.unwrap_or(5_000));
+        loop {
+            tokio::time::sleep(interval).await;
+            let progress = complete(client, &begun, None).await?;
+            if let Some(created) = progress.created {
+                return Ok(created.secret);
+            }
+            if progress.slow_down {
+                interval += SLOW_DOWN_BY;
+            }
+        }
+    };
+    let token = tokio::time::timeout(Duration::from_millis(begun.ttl_ms), polling).await;
+    token.map_err(|_| too_late())?
+}
+
+/// Logs in by a browser on this machine, which comes back to a port on loopback. Returns the token.
+pub async fn by_browser(client: &Client, printer: &Printer) -> Result<String, Failure> {
+    let cannot_listen = |error: std::io::Error| {
+        Failure::error(format!("cannot wait for the browser: {error}"))
+            .hint("platform login --device")
+    };
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
+    let listener = listener.map_err(cannot_listen)?;
+    let port = listener.local_addr().map_err(cannot_listen)?.port();
+    let begun = begin(client, Some(port)).await?;
+    let is_page = ["https://", "http://"]
+        .iter()
+        .any(|scheme| begun.url.starts_with(scheme));
+    let what = match is_page && open_in_browser(&begun.url) {
+        true => "log in in the browser; if none has opened, open this page on this machine",
+        false => "open this page in a browser on this machine",
+    };
+    printer.say(&format!("{what}:\n  {}", plain(&begun.url)));
+    let waiting = wait_for_browser(&listener, &begun.state);
+    let came = tokio::time::timeout(Duration::from_millis(begun.ttl_ms), waiting).await;
+    let (browser, query) = came.map_err(|_| too_late())?.map_err(cannot_listen)?;
+    let progress = complete(client, &begun, Some(query)).await;
+    let token = progress.and_then(|progress| progress.created.ok_or_else(too_late));
+    match &token {
+        Ok(_) => {
+            answer(
+                browser,
+                "200 OK",
+                "You are logged in. You can close this page.",
+            )
+            .await
+        }
+        Err(_) => {
+            answer(
+                browser,
+                "403 Forbidden",
+                "The login has failed. The terminal says why.",
+            )
+            .await
+        }
+    }
+    Ok(token?.secret)
+}
+
+/// The first request that carries this login's state, with its query. Browsers also open connections that stay silent, so
+/// all are read at once.
+async fn wait_for_browser(
+    listener: &TcpListener,
+    state: &str,
+) -> std::io::Result<(TcpStream, String)> {
+    let mut reading = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => reading.push(read_request(accepted?.0, state)),
+            Some(request) = reading.next() => if let Some(request) = request {
+                return Ok(request);
+            },
+        }
+    }
+}
+
+async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, String)> {
+    let mut lines = BufReader::new((&mut stream).take(LONGEST_REQUEST_BYTES)).lines();
+    let first = lines.next_line().await.ok()??;
+    // Closing a connection with unread headers would reset it, and the browser would lose the answer.
+    while !lines.next_line().await.ok()??.is_empty() {}
+    let query = first
+        .strip_prefix("GET /sign-on?")
+        .and_then(|rest| rest.split(' ').next());
+    let has_state = |query: &&str| {
+        query
+            .split('&')
+            .any(|field| field.strip_prefix("state=") == Some(state))
+    };
+    if let Some(query) = query.filter(has_state) {
+        return Some((stream, query.to_owned()));
+    }
+    answer(
+        stream,
+        "400 Bad Request",
+        "This is not the login that the terminal waits for.",
+    )
+    .await;
+    None
+}
+
+async fn answer(mut stream: TcpStream, status: &str, text: &str) {
+    let response = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
+        text.len()
+    );
+    // The login does not depend on a browser that has gone.
+    let _ = stream.write_all(response.as_bytes()).await;
+}

@@ -1,0 +1,148 @@
+//! `platform tokens`.
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, escape, parse};
+use cli_output::failure::{Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{
+    TokenCreated, TokenList, TokenRenewal, TokenRequest, TokenView, Whoami,
+};
+
+/// `platform tokens`.
+#[derive(Debug, Subcommand)]
+pub enum Tokens {
+    /// List tokens, without their secrets
+    List,
+    /// Create a token and print its secret once
+    Create(Create),
+    /// Give a token a new lifetime; its secret stays the same
+    Renew {
+        /// Id, as `platform tokens list` shows it
+        #[arg(value_name = "ID")]
+        id: String,
+        /// Lifetime from now [default: 90d]
+        #[arg(long = "ttl", value_name = "TIME", value_parser = parse::duration_ms)]
+        ttl_ms: Option<u64>,
+    },
+    /// Revoke a token immediately, with the tokens that depend on it
+    Revoke {
+        /// Id, as `platform tokens list` shows it
+        #[arg(value_name = "ID")]
+        id: String,
+        /// Show what would be revoked, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// `platform tokens create`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A token has at most your rights. It ends with your access, unless you are a platform administrator.
+
+Examples:
+  # for your own scripts
+  platform tokens create --quiet > token.txt
+
+  # for a service that calls your model
+  platform tokens create --user shop --role viewer --ttl 365d
+
+  # for a colleague, as an administrator
+  platform tokens create --user ada --tenant nlp")]
+pub struct Create {
+    /// User or service that it authenticates [default: you]
+    #[arg(long, value_name = "USER")]
+    user: Option<String>,
+    /// Tenant whose quota it uses. For a platform administrator who gives --user: [default: default]. Otherwise yours
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<String>,
+    /// What it may do
+    #[arg(long, value_name = "ROLE", default_value = "member", value_parser = ["viewer", "member", "tenant-admin", "platform-admin", "agent", "gateway"])]
+    role: String,
+    /// Lifetime [default: 90d]
+    #[arg(long = "ttl", value_name = "TIME", value_parser = parse::duration_ms)]
+    ttl_ms: Option<u64>,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Tokens) -> Outcome {
+    match verb {
+        Tokens::List => list(client, printer).await,
+        Tokens::Create(args) => create(client, printer, args).await,
+        Tokens::Renew { id, ttl_ms } => renew(client, printer, &id, ttl_ms).await,
+        Tokens::Revoke { id, dry_run } => revoke(client, printer, &id, dry_run).await,
+    }
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: TokenList = client.get("/v1/tokens").await?;
+    printer.result(&list, |paint| {
+        cli_views::tokens(&list, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+fn validity(token: &TokenView) -> String {
+    let until = token.expires_us.map(amounts::utc).unwrap_or_default();
+    match token.owner.as_ref().filter(|_| token.delegated) {
+        Some(owner) => format!("valid until {until}, while {owner} has access"),
+        None => format!("valid until {until}"),
+    }
+}
+
+/// Prints only the secret on standard output, so that a script can capture it.
+async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
+    let caller: Whoami = client.get("/v1/whoami").await?;
+    let tenant = match args.tenant {
+        Some(tenant) => tenant,
+        // Administrators' scripts rely on this default of earlier releases.
+        None if caller.role == "platform-admin" && args.user.is_some() => "default".to_owned(),
+        None => caller.tenant,
+    };
+    let request = TokenRequest {
+        user: args.user.unwrap_or(caller.user),
+        tenant,
+        role: args.role,
+        ttl_ms: args.ttl_ms,
+    };
+    let created: TokenCreated = client.change(Method::POST, "/v1/tokens", &request).await?;
+    let token = &created.token;
+    printer.note(&format!(
+        "{} for {} as {}; shown this once, keep it:",
+        token.id, token.user, token.role
+    ));
+    printer.result(&created, |_| created.secret.clone())?;
+    printer.note(&validity(token));
+    Ok(exit::DONE)
+}
+
+async fn renew(client: &Client, printer: &Printer, id: &str, ttl_ms: Option<u64>) -> Outcome {
+    let path = format!("/v1/tokens/{}/renew", escape(id));
+    let token: TokenView = client
+        .change(Method::POST, &path, &TokenRenewal { ttl_ms })
+        .await?;
+    printer.result(&token, |_| {
+        format!("{} of {} is {}", token.id, token.user, validity(&token))
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn revoke(client: &Client, printer: &Printer, id: &str, dry_run: bool) -> Outcome {
+    let path = format!("/v1/tokens/{}", escape(id));
+    let (token, verb): (TokenView, _) = match dry_run {
+        true => (client.get(&path).await?, "would be"),
+        false => (client.delete(&path).await?, "is"),
+    };
+    printer.result(&token, |_| {
+        let mut lines = vec![format!("{} of {} {verb} revoked", token.id, token.user)];
+        lines.extend(
+            token
+                .dependents
+                .iter()
+                .map(|id| format!("{id} depends on it and {verb} revoked too")),
+        );
+        lines.join("\n")
+    })?;
+    Ok(exit::DONE)
+}

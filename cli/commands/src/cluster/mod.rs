@@ -1,0 +1,7 @@
+//! Commands for nodes, pools, tenants, quotas and the policy.
+
+pub mod nodes;
+pub mod policy;
+pub mod pools;
+pub mod quotas;
+pub mod tenants;

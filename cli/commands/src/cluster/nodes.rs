@@ -1,0 +1,221 @@
+//! `platform nodes`.
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, escape, parse};
+use cli_output::Printer;
+use cli_output::failure::{Outcome, exit};
+use http::Method;
+use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
+
+/// `platform nodes`.
+#[derive(Debug, Subcommand)]
+pub enum Nodes {
+    /// List nodes with their devices and usage
+    List,
+    /// Show the details of a node
+    Show {
+        /// Node
+        #[arg(value_name = "NODE")]
+        node: String,
+    },
+    /// Stop scheduling on a node; current runs continue
+    Cordon(Change),
+    /// Resume scheduling on a node
+    Uncordon(Change),
+    /// Cordon a node and stop its remaining runs at a deadline
+    #[command(after_help = "\
+Examples:
+  # which runs it would stop
+  platform nodes drain node-7 --dry-run
+
+  platform nodes drain node-7 --deadline 2h --reason \"new driver\"")]
+    Drain {
+        /// The change.
+        #[command(flatten)]
+        change: Change,
+        /// How long runs may still finish
+        #[arg(long = "deadline", value_name = "TIME", value_parser = parse::duration_ms, default_value = "1h")]
+        deadline_ms: u64,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Take a GPU out of service and reschedule its runs
+    #[command(after_help = "\
+Examples:
+  platform nodes quarantine node-7 3 --reason \"its fan rattles\"
+
+  # who would have to leave it
+  platform nodes quarantine node-7 3 --dry-run")]
+    Quarantine {
+        /// The change.
+        #[command(flatten)]
+        change: Change,
+        /// GPU, by its index on the node or its id
+        #[arg(value_name = "GPU")]
+        gpu: String,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Return a quarantined GPU to service
+    Release {
+        /// The change.
+        #[command(flatten)]
+        change: Change,
+        /// GPU, by its index on the node or its id
+        #[arg(value_name = "GPU")]
+        gpu: String,
+    },
+    /// Declare a lost node permanently gone and reschedule its runs
+    #[command(after_help = "\
+First switch the node off: a run that still lives there would live twice.
+
+Example:
+  platform nodes give-up node-7 --reason \"burnt out\"")]
+    GiveUp {
+        /// The change.
+        #[command(flatten)]
+        change: Change,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+/// What each change of a node takes.
+#[derive(Debug, Args)]
+pub struct Change {
+    /// Node
+    #[arg(value_name = "NODE")]
+    pub node: String,
+    /// Why, for the audit and whoever comes next
+    #[arg(long, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// Say what would happen, change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+impl Change {
+    fn request(&self) -> NodeRequest {
+        NodeRequest {
+            reason: self.reason.clone(),
+            deadline_ms: None,
+            device: None,
+            dry_run: self.dry_run,
+        }
+    }
+
+    fn of_device(&self, gpu: String) -> NodeRequest {
+        NodeRequest {
+            device: Some(gpu),
+            ..self.request()
+        }
+    }
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Nodes) -> Outcome {
+    match verb {
+        Nodes::List => list(client, printer).await,
+        Nodes::Show { node } => show(client, printer, &node).await,
+        Nodes::Cordon(asked) => {
+            change(client, printer, &asked.node, "cordon", asked.request()).await
+        }
+        Nodes::Uncordon(asked) => {
+            change(client, printer, &asked.node, "uncordon", asked.request()).await
+        }
+        Nodes::Drain {
+            change,
+            deadline_ms,
+            yes,
+        } => {
+            let request = NodeRequest {
+                deadline_ms: Some(deadline_ms),
+                ..change.request()
+            };
+            let drain = ("drain", "its deadline stops");
+            change_with_care(client, printer, &change.node, drain, request, yes).await
+        }
+        Nodes::Quarantine { change, gpu, yes } => {
+            let request = change.of_device(gpu);
+            let quarantine = ("quarantine", "who holds the GPU goes on elsewhere");
+            change_with_care(client, printer, &change.node, quarantine, request, yes).await
+        }
+        Nodes::Release { change: asked, gpu } => {
+            let request = asked.of_device(gpu);
+            change(client, printer, &asked.node, "release", request).await
+        }
+        Nodes::GiveUp { change, yes } => {
+            let give_up = (
+                "give-up",
+                "nothing may run there any more, for elsewhere starts",
+            );
+            let request = change.request();
+            change_with_care(client, printer, &change.node, give_up, request, yes).await
+        }
+    }
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: NodeList = client.get("/v1/nodes").await?;
+    printer.result(&list, |paint| cli_views::nodes(&list, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, node: &str) -> Outcome {
+    let view: NodeView = client.get(&format!("/v1/nodes/{}", escape(node))).await?;
+    printer.result(&view, |paint| cli_views::node(&view, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn change(
+    client: &Client,
+    printer: &Printer,
+    node: &str,
+    verb: &str,
+    request: NodeRequest,
+) -> Outcome {
+    let change: NodeChange = client
+        .change(
+            Method::POST,
+            &format!("/v1/nodes/{}/{verb}", escape(node)),
+            &request,
+        )
+        .await?;
+    printer.result(&change, |paint| cli_views::node_change(&change, paint))?;
+    if request.dry_run {
+        printer.note("nothing was changed");
+    }
+    Ok(exit::DONE)
+}
+
+/// Asks for confirmation first when the change would stop runs or start them elsewhere.
+async fn change_with_care(
+    client: &Client,
+    printer: &Printer,
+    node: &str,
+    (verb, what_it_does): (&str, &str),
+    request: NodeRequest,
+    yes: bool,
+) -> Outcome {
+    if !yes && !request.dry_run {
+        let path = format!("/v1/nodes/{}/{verb}", escape(node));
+        let preview: NodeChange = client
+            .change(
+                Method::POST,
+                &path,
+                &NodeRequest {
+                    dry_run: true,
+                    ..request.clone()
+                },
+            )
+            .await?;
+        if !preview.affected_runs.is_empty() {
+            let runs = preview.affected_runs.join(" ");
+            printer.confirm(&format!("{verb} {node}? {what_it_does}: {runs}"))?;
+        }
+    }
+    change(client, printer, node, verb, request).await
+}

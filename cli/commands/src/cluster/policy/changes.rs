@@ -1,0 +1,438 @@
+//! What `platform policy set` and `test` change, and how it changes the policy that was read.
+
+use super::entries::edit;
+use super::finance::FinanceChanges;
+use crate::serving::settings::{ServingSetting, serving_setting};
+use clap::Args;
+use cli_client::parse::{self, Wait, priorities};
+use cli_output::failure::Failure;
+use cli_project::dependencies::{self, packages};
+use platform_proto::http::{PolicyView, PriorityClassView, ScheduledPriceView, TagRule};
+use platform_spec::Zone;
+
+/// What of the policy is changed.
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+pub struct Changes {
+    /// Require a cost tag, with the values it may have: team, team=nlp,vision
+    #[arg(long = "require-tag", value_name = "KEY[=VALUES]", value_parser = parse::tag_rule)]
+    pub require_tags: Vec<(String, Vec<String>)>,
+    /// Require a cost tag no longer
+    #[arg(long = "no-require-tag", value_name = "KEY")]
+    pub no_require_tags: Vec<String>,
+    /// What a missing tag does
+    #[arg(long, value_name = "MODE", value_parser = ["off", "warn", "enforce"])]
+    pub tag_mode: Option<String>,
+    /// Most GPU memory on a device for a model: bert=20G, 'bert*=20G'
+    #[arg(long = "gpu-memory-cap", value_name = "MODEL=SIZE", value_parser = parse::model_size)]
+    pub caps: Vec<(String, u64)>,
+    /// Take a cap away
+    #[arg(long = "no-gpu-memory-cap", value_name = "MODEL")]
+    pub no_caps: Vec<String>,
+    /// Most GPU memory that all runs of a model hold together: 'bert*=160G'
+    #[arg(long = "gpu-memory-cap-sum", value_name = "MODEL=SIZE", value_parser = parse::model_size)]
+    pub cap_sums: Vec<(String, u64)>,
+    /// Take a cap in sum away
+    #[arg(long = "no-gpu-memory-cap-sum", value_name = "MODEL")]
+    pub no_cap_sums: Vec<String>,
+    /// Memory of each GPU that is kept for its driver where runs share the GPU: 1536M; 0: none
+    #[arg(long = "gpu-memory-reserve", value_name = "SIZE", value_parser = parse::size_or_nothing_mib)]
+    pub gpu_memory_reserve_mib: Option<u64>,
+    /// Price of a GPU-hour by GPU model: A100-80G=2.50
+    #[arg(long = "price", value_name = "GPU=MONEY", value_parser = parse::model_money)]
+    pub prices: Vec<(String, u64)>,
+    /// Take a price away: the default price is used
+    #[arg(long = "no-price", value_name = "GPU")]
+    pub no_prices: Vec<String>,
+    /// When --price comes into effect, or which one --no-price takes back: 2027-01-01 is that day's
+    /// beginning in the platform's time zone [default: now]
+    #[arg(long = "from", value_name = "WHEN", value_parser = parse::date_text, conflicts_with = "default_price")]
+    pub prices_from: Option<String>,
+    /// Price of a GPU-hour of every other GPU model
+    #[arg(long, value_name = "MONEY", value_parser = parse::money_micro)]
+    pub default_price: Option<u64>,
+    /// Currency of every price
+    #[arg(long, value_name = "CODE")]
+    pub currency: Option<String>,
+    /// Time zone of days and months for costs, budgets and prices: Europe/Berlin, UTC
+    #[arg(long, value_name = "ZONE")]
+    pub time_zone: Option<String>,
+    /// Discounts, cost centres and shared cost.
+    #[command(flatten)]
+    pub finance: FinanceChanges,
+    /// How long a run is left alone before it may be stopped for another: 30s
+    #[arg(long = "minimum-run", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub minimum_run_ms: Option<u64>,
+    /// After how long what a tenant held counts half as much in its turns: 24h; 0s: only what it
+    /// holds now counts
+    #[arg(long = "fair-share-half-life", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub fair_share_half_life_ms: Option<u64>,
+    /// How long a run may find no room in its turn before devices are kept for it: 5m
+    #[arg(long = "reservation-after", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub reservation_after_ms: Option<u64>,
+    /// Time limit of runs that name none: 24h, or off
+    #[arg(long, value_name = "TIME", value_parser = parse::wait)]
+    pub default_time_limit: Option<Wait>,
+    /// Limit of the outputs that a node uploads for each attempt of a run: 1G
+    #[arg(long = "outputs-limit", value_name = "SIZE", value_parser = parse::size_bytes)]
+    pub outputs_limit_bytes: Option<u64>,
+    /// The company's own project templates: /srv/templates, https://git.example/templates.git#COMMIT, or off
+    #[arg(long, value_name = "PLACE")]
+    pub templates: Option<String>,
+    /// GPUs are idle while they are used less than this, in percent, on average: 5
+    #[arg(long = "idle-below", value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=50))]
+    pub idle_below_percent: Option<u32>,
+    /// How long all GPUs of a run idle until it is warned: 30m, or off
+    #[arg(long, value_name = "TIME", value_parser = parse::wait)]
+    pub idle_warn_after: Option<Wait>,
+    /// How long they idle until it is stopped: 2h, or off
+    #[arg(long, value_name = "TIME", value_parser = parse::wait)]
+    pub idle_stop_after: Option<Wait>,
+    /// The longest that one `platform runs justify` holds: 24h
+    #[arg(long = "longest-justification", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub longest_justification_ms: Option<u64>,
+    /// How long a run waits after a failure before it is tried again, doubled with each: 5s
+    #[arg(long = "retry-wait", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub retry_wait_ms: Option<u64>,
+    /// The longest that a run waits before it is tried again: 5m
+    #[arg(long = "retry-wait-longest", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub retry_wait_longest_ms: Option<u64>,
+    /// Image of runs that name none: registry.example/python:3.12; empty: they have no container
+    #[arg(long, value_name = "IMAGE")]
+    pub default_image: Option<String>,
+    /// Have runs install Python packages from one index alone, so that nobody else's of the same name comes in
+    /// their place: 'acme-*=https://packages.example/simple'
+    #[arg(long = "package-index", value_name = "PACKAGE=URL", value_parser = package_index)]
+    pub package_indexes: Vec<(String, String)>,
+    /// Let packages come from any index again that a node or a run names
+    #[arg(long = "no-package-index", value_name = "PACKAGE")]
+    pub no_package_indexes: Vec<String>,
+    /// What deployments are made with, and what bounds them: replicas=2, most-replicas=20, gpus=1, cpu=4,
+    /// memory=16G, least-accuracy=0.75, approval-within=24h
+    #[arg(long, value_name = "KEY=VALUE", value_parser = serving_setting)]
+    pub serving: Vec<ServingSetting>,
+    /// What is done about a fault, as platform nodes show names it: xid-31=notify, 'xid-*=quarantine'
+    #[arg(long = "on-fault", value_name = "FAULT=RESPONSE", value_parser = parse::key_value)]
+    pub fault_responses: Vec<(String, String)>,
+    /// Take a fault's line away: it is answered by the longest prefix*, or only shown
+    #[arg(long = "no-on-fault", value_name = "FAULT")]
+    pub no_fault_responses: Vec<String>,
+    /// Name a priority, and say who may use it and every number down to the next class: high=50,
+    /// urgent=100:role=tenant-admin, burst=80:tenants=nlp,vision, patient=20:preempts=no
+    #[arg(long = "priority-class", value_name = "NAME=N[:...]", value_parser = priorities::class)]
+    pub priority_classes: Vec<(String, PriorityClassView)>,
+    /// Take a priority class away; its runs keep the priority that they have
+    #[arg(long = "no-priority-class", value_name = "NAME")]
+    pub no_priority_classes: Vec<String>,
+}
+
+impl Changes {
+    /// Refuses changes that change nothing.
+    pub fn check(&self) -> Result<(), Failure> {
+        let names_price = !self.prices.is_empty() || !self.no_prices.is_empty();
+        if self.prices_from.is_some() && !names_price {
+            return Err(Failure::usage("--from says when, and no price is named")
+                .allowed("--from with --price or --no-price"));
+        }
+        if *self == Changes::default() {
+            return Err(
+                Failure::usage("nothing to change was named").hint("platform policy set --help")
+            );
+        }
+        Ok(())
+    }
+
+    /// The policy with these changes; everything else stays as it is.
+    pub fn apply(self, mut policy: PolicyView, zone: &Zone) -> Result<PolicyView, Failure> {
+        let rule = |(key, allowed)| (key, TagRule { allowed });
+        let tags = self.require_tags.into_iter().map(rule);
+        let required = &mut policy.required_tags;
+        edit(required, "required tag", tags, self.no_require_tags)?;
+        let caps = &mut policy.gpu_memory_caps_mib;
+        edit(caps, "GPU-memory cap for", self.caps, self.no_caps)?;
+        let sums = &mut policy.gpu_memory_cap_sums_mib;
+        edit(
+            sums,
+            "GPU-memory cap in sum for",
+            self.cap_sums,
+            self.no_cap_sums,
+        )?;
+        if let Some(from) = &self.prices_from {
+            let from_us = parse::date_us(from, zone)?;
+            schedule(&mut policy, zone, from_us, self.prices, &self.no_prices)?;
+        } else {
+            let prices = &mut policy.gpu_hour_price_micro;
+            edit(prices, "price for", self.prices, self.no_prices)?;
+        }
+        let classes = policy.priority_classes.get_or_insert_default();
+        let removed = self.no_priority_classes;
+        edit(classes, "priority class", self.priority_classes, removed)?;
+        let responses = policy.fault_responses.get_or_insert_default();
+        let removed = self.no_fault_responses;
+        edit(responses, "line for fault", self.fault_responses, removed)?;
+        let binds = !self.package_indexes.is_empty() || !self.no_package_indexes.is_empty();
+        // A server of an earlier release does not know this field and refuses a policy that has it.
+        if binds || policy.package_indexes.is_some() {
+            let indexes = policy.package_indexes.get_or_insert_default();
+            let removed = self.no_package_indexes.iter();
+            let removed = removed.map(|packages| dependencies::packages(packages));
+            edit(indexes, "index for", self.package_indexes, removed)?;
+        }
+        if let Some(limit) = self.default_time_limit {
+            policy.runs.get_or_insert_default().time_limit_ms = limit.ms();
+        }
+        if let Some(limit) = self.outputs_limit_bytes {
+            policy.runs.get_or_insert_default().outputs_limit_bytes = Some(limit);
+        }
+        if let Some(place) = self.templates {
+            let runs = policy.runs.get_or_insert_default();
+            runs.templates = (place != "off").then_some(place);
+        }
+        if let Some(serving) = &mut policy.serving {
+            for setting in self.serving {
+                setting.change(serving);
+            }
+        }
+        self.finance.apply(&mut policy.finance)?;
+        policy.time_zone = self.time_zone.or(policy.time_zone);
+        set(&mut policy.tag_mode, self.tag_mode);
+        set(&mut policy.default_gpu_hour_price_micro, self.default_price);
+        set(&mut policy.currency, self.currency);
+        set(&mut policy.minimum_run_ms, self.minimum_run_ms);
+        set(
+            &mut policy.fair_share_half_life_ms,
+            self.fair_share_half_life_ms,
+        );
+        set(&mut policy.reservation_after_ms, self.reservation_after_ms);
+        set(&mut policy.idle_below_percent, self.idle_below_percent);
+        set(
+            &mut policy.idle_warn_after_ms,
+            self.idle_warn_after.map(Wait::ms),
+        );
+        set(
+            &mut policy.idle_stop_after_ms,
+            self.idle_stop_after.map(Wait::ms),
+        );
+        set(
+            &mut policy.longest_justification_ms,
+            self.longest_justification_ms,
+        );
+        set(&mut policy.retry_wait_ms, self.retry_wait_ms);
+        set(
+            &mut policy.retry_wait_longest_ms,
+            self.retry_wait_longest_ms,
+        );
+        policy.gpu_memory_reserve_mib = self
+            .gpu_memory_reserve_mib
+            .or(policy.gpu_memory_reserve_mib);
+        policy.default_image = self.default_image.or(policy.default_image);
+        Ok(policy)
+    }
+}
+
+fn set<T>(field: &mut T, new: Option<T>) {
+    if let Some(new) = new {
+        *field = new;
+    }
+}
+
+/// Adds scheduled prices and removes others.
+fn schedule(
+    policy: &mut PolicyView,
+    zone: &Zone,
+    from_us: u64,
+    prices: Vec<(String, u64)>,
+    no_prices: &[String],
+) -> Result<(), Failure> {
+    let scheduled = &mut policy.scheduled_prices;
+    for (gpu_model, price_micro) in prices {
+        scheduled.retain(|price| (price.from_us, &price.gpu_model) != (from_us, &gpu_model));
+        scheduled.push(ScheduledPriceView {
+            from_us,
+            gpu_model,
+            price_micro,
+        });
+    }
+    for model in no_prices {
+        let before = scheduled.len();
+        scheduled.retain(|price| (price.from_us, &price.gpu_model) != (from_us, model));
+        if scheduled.len() == before {
+            let known: Vec<String> = scheduled
+                .iter()
+                .map(|price| format!("{} from {}", price.gpu_model, zone.text(price.from_us)))
+                .collect();
+            return Err(Failure::not_found(format!(
+                "the policy has no price for `{model}` from {}",
+                zone.text(from_us)
+            ))
+            .allowed(if known.is_empty() {
+                "none is to come".to_owned()
+            } else {
+                known.join(", ")
+            }));
+        }
+    }
+    scheduled.sort();
+    Ok(())
+}
+
+/// `PACKAGE=URL`, or `PREFIX*=URL`.
+pub fn package_index(text: &str) -> Result<(String, String), Failure> {
+    let (name, url) = text.split_once('=').unwrap_or((text, ""));
+    if name.trim().is_empty() || url.trim().is_empty() {
+        return Err(Failure::usage(format!("`{text}` is not PACKAGE=URL"))
+            .allowed("a package, or prefix*, and the address of an index")
+            .hint("for example 'acme-*=https://packages.example/simple'"));
+    }
+    Ok((packages(name), url.trim().to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn changed(policy: PolicyView, changes: Changes) -> Result<PolicyView, Failure> {
+        changes.apply(policy, &Zone::default())
+    }
+
+    fn policy() -> PolicyView {
+        PolicyView {
+            version: 3,
+            required_tags: [("team".to_owned(), TagRule::default())].into(),
+            tag_mode: "enforce".to_owned(),
+            gpu_memory_caps_mib: [("bert*".to_owned(), 20480)].into(),
+            gpu_memory_cap_sums_mib: [("bert*".to_owned(), 163_840)].into(),
+            gpu_memory_reserve_mib: Some(1536),
+            gpu_hour_price_micro: [("T4".to_owned(), 350_000)].into(),
+            default_gpu_hour_price_micro: 1_000_000,
+            scheduled_prices: Vec::new(),
+            currency: "EUR".to_owned(),
+            minimum_run_ms: 30_000,
+            fair_share_half_life_ms: 86_400_000,
+            reservation_after_ms: 300_000,
+            retry_wait_ms: 5_000,
+            retry_wait_longest_ms: 300_000,
+            priority_classes: None,
+            idle_below_percent: 5,
+            idle_warn_after_ms: Some(1_800_000),
+            idle_stop_after_ms: Some(7_200_000),
+            longest_justification_ms: 86_400_000,
+            serving: None,
+            fault_responses: None,
+            default_image: None,
+            package_indexes: None,
+            sign_on: None,
+            runs: None,
+            time_zone: None,
+            finance: None,
+        }
+    }
+
+    #[test]
+    fn what_is_not_named_stays_and_the_version_that_was_read_goes_back() {
+        let changes = Changes {
+            tag_mode: Some("warn".to_owned()),
+            no_prices: vec!["T4".to_owned()],
+            ..Changes::default()
+        };
+        let after = changed(policy(), changes).unwrap();
+        let before = policy();
+        assert_eq!((after.version, after.tag_mode.as_str()), (3, "warn"));
+        assert!(after.gpu_hour_price_micro.is_empty());
+        assert_eq!(
+            (after.required_tags, after.gpu_memory_caps_mib),
+            (before.required_tags, before.gpu_memory_caps_mib)
+        );
+    }
+
+    #[test]
+    fn a_price_to_come_replaces_its_like_and_is_taken_back_by_its_moment() {
+        let price = |model: &str, micro| Changes {
+            prices: vec![(model.to_owned(), micro)],
+            prices_from: Some("2027-01-01".to_owned()),
+            ..Changes::default()
+        };
+        let once = changed(policy(), price("T4", 1)).unwrap();
+        let twice = changed(once, price("T4", 2)).unwrap();
+        let both = changed(twice, price("A100", 3)).unwrap();
+        let listed: Vec<_> = both
+            .scheduled_prices
+            .iter()
+            .map(|price| (price.gpu_model.as_str(), price.price_micro))
+            .collect();
+        assert_eq!(listed, [("A100", 3), ("T4", 2)]);
+        assert_eq!(both.gpu_hour_price_micro["T4"], 350_000, "now as before");
+        let take_back = |model: &str| Changes {
+            no_prices: vec![model.to_owned()],
+            prices_from: Some("2027-01-01".to_owned()),
+            ..Changes::default()
+        };
+        let left = changed(both.clone(), take_back("T4")).unwrap();
+        assert_eq!(left.scheduled_prices.len(), 1);
+        insta::assert_snapshot!(changed(both, take_back("H100")).unwrap_err(), @r"
+        the policy has no price for `H100` from 2027-01-01 UTC
+          allowed: A100 from 2027-01-01 UTC, T4 from 2027-01-01 UTC
+        ");
+    }
+
+    #[test]
+    fn a_priority_class_is_set_as_a_whole_and_taken_away_by_its_name() {
+        let set = |text: &str| Changes {
+            priority_classes: vec![cli_client::parse::priorities::class(text).unwrap()],
+            ..Changes::default()
+        };
+        let once = changed(policy(), set("high=50:role=tenant-admin")).unwrap();
+        let twice = changed(once, set("high=60")).unwrap();
+        let classes = twice.priority_classes.clone().unwrap();
+        assert_eq!(
+            (classes["high"].priority, &classes["high"].role),
+            (60, &None)
+        );
+        let take_back = |name: &str| Changes {
+            no_priority_classes: vec![name.to_owned()],
+            ..Changes::default()
+        };
+        let left = changed(twice.clone(), take_back("high")).unwrap();
+        assert_eq!(left.priority_classes, Some([].into()));
+        insta::assert_snapshot!(changed(twice, take_back("hihg")).unwrap_err(), @r"
+        the policy has no priority class `hihg`
+          allowed: high
+        ");
+    }
+
+    #[test]
+    fn packages_are_bound_to_one_index_and_freed_by_their_name() {
+        let bind = |text: &str| Changes {
+            package_indexes: vec![package_index(text).unwrap()],
+            ..Changes::default()
+        };
+        let once = changed(policy(), bind("Acme_*=https://a.example/simple")).unwrap();
+        let twice = changed(once, bind("acme-*=https://b.example/simple")).unwrap();
+        let indexes = twice.package_indexes.clone().unwrap();
+        assert_eq!(
+            indexes,
+            [("acme-*".to_owned(), "https://b.example/simple".to_owned())].into()
+        );
+        let free = |packages: &str| Changes {
+            no_package_indexes: vec![packages.to_owned()],
+            ..Changes::default()
+        };
+        let left = changed(twice.clone(), free("Acme.*")).unwrap();
+        assert_eq!(left.package_indexes, Some([].into()));
+        insta::assert_snapshot!(changed(twice, free("acme")).unwrap_err(), @r"
+        the policy has no index for `acme`
+          allowed: acme-*
+        ");
+    }
+
+    #[test]
+    fn taking_away_what_is_not_there_says_what_is() {
+        let changes = Changes {
+            no_caps: vec!["bert".to_owned()],
+            ..Changes::default()
+        };
+        insta::assert_snapshot!(changed(policy(), changes).unwrap_err(), @r"
+        the policy has no GPU-memory cap for `bert`
+          allowed: bert*
+        ");
+    }
+}

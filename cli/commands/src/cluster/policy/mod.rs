@@ -1,0 +1,140 @@
+//! `platform policy`: reads the policy, changes what was named, and writes it back under the version that was read.
+
+mod changes;
+mod entries;
+mod finance;
+
+use changes::Changes;
+use clap::{Args, Subcommand};
+use cli_client::{Client, time_zone};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{PolicyTest, PolicyTested, PolicyView};
+use platform_spec::Zone;
+
+/// `platform policy`.
+#[derive(Debug, Subcommand)]
+pub enum Policy {
+    /// Show the current policy
+    Show,
+    /// Update the policy; omitted settings stay unchanged
+    #[command(after_help = "\
+Examples:
+  platform policy set --require-tag team=nlp,vision --tag-mode enforce
+  platform policy set --gpu-memory-cap 'bert*=20G' --price A100-80G=2.50 \\
+      --currency EUR
+  platform policy set --price A100-80G=2.75 --from 2027-01-01
+  platform policy set --time-zone Europe/Berlin --cost-centre tenant:nlp=4711 \\
+      --shared-cost usage
+  platform policy set --priority-class urgent=100:role=tenant-admin \\
+      --no-priority-class low
+  platform policy set --no-price A100-80G --dry-run")]
+    Set(Box<Set>),
+    /// Show what a policy change would have rejected, without applying it
+    #[command(after_help = "\
+Examples:
+  platform policy test --gpu-memory-cap 'bert*=20G'
+  platform policy test --require-tag project --tag-mode enforce --since 30d")]
+    Test(Box<Test>),
+}
+
+/// `platform policy test`.
+#[derive(Debug, Args)]
+pub struct Test {
+    /// What would be changed.
+    #[command(flatten)]
+    pub changes: Changes,
+    /// Judge what was submitted since then: 7d, 2026-11-01 (the platform's time zone)
+    #[arg(long, value_name = "WHEN", default_value = "7d")]
+    pub since: String,
+}
+
+/// `platform policy set`.
+#[derive(Debug, Args)]
+pub struct Set {
+    /// What is changed.
+    #[command(flatten)]
+    pub changes: Changes,
+    /// Refuse when the policy is no longer at this version
+    #[arg(long, value_name = "N")]
+    pub version: Option<u64>,
+    /// Print the policy as it would be, change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Policy) -> Outcome {
+    match verb {
+        Policy::Show => show(client, printer).await,
+        Policy::Set(args) => set(client, printer, *args).await,
+        Policy::Test(args) => test(client, printer, *args).await,
+    }
+}
+
+async fn show(client: &Client, printer: &Printer) -> Outcome {
+    let policy: PolicyView = client.get("/v1/policy").await?;
+    let zone = time_zone::named(client, policy.time_zone.as_deref()).await?;
+    printer.result(&policy, |_| cli_views::policy(&policy, &zone))?;
+    Ok(exit::DONE)
+}
+
+async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
+    let changes = args.changes;
+    changes.check()?;
+    let sets_classes =
+        !changes.priority_classes.is_empty() || !changes.no_priority_classes.is_empty();
+    let read: PolicyView = client.get("/v1/policy").await?;
+    if args.version.is_some_and(|version| version != read.version) {
+        return Err(
+            Failure::error(format!("the policy is at version {}", read.version))
+                .hint("look again with `platform policy show`"),
+        );
+    }
+    let (wanted, zone) = changed(client, read, changes).await?;
+    if args.dry_run {
+        // The server checks the policy as it would check the change; no submitted run is that new.
+        let test = PolicyTest {
+            policy: wanted,
+            since_us: u64::MAX,
+        };
+        let _: PolicyTested = client
+            .change(Method::POST, "/v1/policy/test", &test)
+            .await?;
+        printer.result(&test.policy, |_| cli_views::policy(&test.policy, &zone))?;
+        printer.note("nothing was changed");
+        return Ok(exit::DONE);
+    }
+    let policy: PolicyView = client.change(Method::PUT, "/v1/policy", &wanted).await?;
+    printer.result(&policy, |_| cli_views::policy(&policy, &zone))?;
+    if sets_classes {
+        printer.note(
+            "runs that wait or run keep the class, the priority and the rights that they have",
+        );
+    }
+    Ok(exit::DONE)
+}
+
+/// The changed policy and its time zone, in which `--from` is read.
+async fn changed(
+    client: &Client,
+    read: PolicyView,
+    changes: Changes,
+) -> Result<(PolicyView, Zone), Failure> {
+    let name = changes.time_zone.as_deref().or(read.time_zone.as_deref());
+    let zone = time_zone::named(client, name).await?;
+    Ok((changes.apply(read, &zone)?, zone))
+}
+
+async fn test(client: &Client, printer: &Printer, args: Test) -> Outcome {
+    args.changes.check()?;
+    let since_us = time_zone::moment_us(client, &args.since, amounts::now_us()).await?;
+    let (policy, _) = changed(client, client.get("/v1/policy").await?, args.changes).await?;
+    let test = PolicyTest { policy, since_us };
+    let tested: PolicyTested = client
+        .change(Method::POST, "/v1/policy/test", &test)
+        .await?;
+    printer.result(&tested, |paint| cli_views::policy_tested(&tested, paint))?;
+    Ok(exit::DONE)
+}

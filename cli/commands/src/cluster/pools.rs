@@ -1,0 +1,127 @@
+//! `platform pools`.
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, escape, parse};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit};
+use http::Method;
+use platform_proto::http::{PoolList, PoolRequest, PoolView};
+
+/// `platform pools`.
+#[derive(Debug, Subcommand)]
+pub enum Pools {
+    /// List pools with their devices and usage
+    List,
+    /// Show the details of a pool
+    Show {
+        /// Pool
+        #[arg(value_name = "POOL")]
+        pool: String,
+    },
+    /// Create a pool; nodes join it with `platform agent --pool`
+    Create {
+        /// Pool
+        #[arg(value_name = "POOL")]
+        pool: String,
+        /// Its settings.
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Update a pool; omitted settings stay unchanged
+    #[command(
+        group = clap::ArgGroup::new("settings").args(["description", "order", "age_bound_ms"]).required(true).multiple(true),
+        override_usage = "\
+platform pools set [OPTIONS]
+       <--description <TEXT>|--order <ORDER>|--age-bound <TIME>> <POOL>",
+        after_help = "\
+Examples:
+  platform pools set a100 --description \"eight nodes in hall 2\"
+  platform pools set a100 --order shortest-predicted --age-bound 12h
+  platform pools set a100 --order fifo"
+    )]
+    Set {
+        /// Pool
+        #[arg(value_name = "POOL")]
+        pool: String,
+        /// Its settings.
+        #[command(flatten)]
+        settings: Settings,
+    },
+}
+
+/// What a pool is given.
+#[derive(Debug, Args)]
+pub struct Settings {
+    /// For people
+    #[arg(long, value_name = "TEXT")]
+    pub description: Option<String>,
+    /// Which of a tenant's waiting runs of one priority goes first [default: fifo]
+    #[arg(long, value_name = "ORDER", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
+    pub order: Option<String>,
+    /// How long a run may wait before it goes first whatever the order [default: 1d]
+    #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub age_bound_ms: Option<u64>,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Pools) -> Outcome {
+    match verb {
+        Pools::List => list(client, printer).await,
+        Pools::Show { pool } => show(client, printer, &pool).await,
+        Pools::Create { pool, settings } => put(client, printer, &pool, settings, false).await,
+        Pools::Set { pool, settings } => put(client, printer, &pool, settings, true).await,
+    }
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: PoolList = client.get("/v1/pools").await?;
+    printer.result(&list, |paint| cli_views::pools(&list.pools, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, pool: &str) -> Outcome {
+    let list: PoolList = client.get("/v1/pools").await?;
+    let found = find(&list, pool)?;
+    printer.result(found, |paint| {
+        cli_views::pools(std::slice::from_ref(found), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+/// The pool of this name, or a refusal that says which there are.
+pub fn find<'a>(list: &'a PoolList, pool: &str) -> Result<&'a PoolView, Failure> {
+    let found = list.pools.iter().find(|found| found.name == pool);
+    found.ok_or_else(|| {
+        let names: Vec<&str> = list.pools.iter().map(|pool| pool.name.as_str()).collect();
+        Failure::not_found(format!("no pool `{pool}`"))
+            .allowed(names.join(", "))
+            .hint("platform pools list")
+    })
+}
+
+/// Creates a pool, which must not exist yet, or changes one, which must.
+async fn put(
+    client: &Client,
+    printer: &Printer,
+    pool: &str,
+    settings: Settings,
+    must_exist: bool,
+) -> Outcome {
+    let request = PoolRequest {
+        description: settings.description,
+        order: settings.order,
+        age_bound_ms: settings.age_bound_ms,
+        must_exist: Some(must_exist),
+    };
+    let view: PoolView = client
+        .change(
+            Method::PUT,
+            &format!("/v1/pools/{}", escape(pool)),
+            &request,
+        )
+        .await?;
+    printer.result(&view, |paint| {
+        cli_views::pools(std::slice::from_ref(&view), paint)
+    })?;
+    Ok(exit::DONE)
+}

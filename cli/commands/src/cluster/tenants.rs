@@ -1,0 +1,203 @@
+//! `platform tenants`.
+
+use clap::Subcommand;
+use cli_client::{Client, escape};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use coordinator_admission::quotas::Exception;
+use http::Method;
+use platform_proto::http::{ExceptionRequest, TenantChange, TenantList, TenantRequest, TenantView};
+
+/// `platform tenants`.
+#[derive(Debug, Subcommand)]
+pub enum Tenants {
+    /// List tenants with their active runs
+    List,
+    /// Show a tenant and its quotas
+    Show {
+        /// Tenant
+        #[arg(value_name = "TENANT")]
+        tenant: String,
+    },
+    /// Create a tenant
+    Create {
+        /// Lower-case letters, digits, `-`, `_`, `.`
+        #[arg(value_name = "TENANT")]
+        tenant: String,
+        /// Tenant above it: what this one holds counts for that one too
+        #[arg(long, value_name = "TENANT")]
+        parent: Option<String>,
+        /// Its part of what nobody is guaranteed, beside its siblings [default: 1]
+        #[arg(long, value_name = "N")]
+        weight: Option<u32>,
+    },
+    /// Change a tenant's parent or weight
+    #[command(after_help = "\
+Examples:
+  platform tenants set nlp --parent research
+  platform tenants set nlp --weight 3 --dry-run
+  platform tenants set nlp --top")]
+    Set {
+        /// Tenant
+        #[arg(value_name = "TENANT")]
+        tenant: String,
+        /// Tenant above it
+        #[arg(long, value_name = "TENANT", required_unless_present_any = ["top", "weight"])]
+        parent: Option<String>,
+        /// To the top of the tree
+        #[arg(long, conflicts_with = "parent")]
+        top: bool,
+        /// Its part of what nobody is guaranteed, beside its siblings
+        #[arg(long, value_name = "N")]
+        weight: Option<u32>,
+        /// Say what would happen, change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Grant a security exception to a tenant's new containers
+    #[command(after_help = "\
+Exceptions:
+  writable-root   image files can be changed until the container ends
+  host-network    the node's network instead of one of its own
+  many-processes  no limit on the number of processes
+  infiniband      the node's InfiniBand adapters, for multi-node training
+
+Example:
+  platform tenants allow nlp writable-root \\
+      --reason \"the simulator writes beside its own program\"")]
+    Allow {
+        /// Tenant
+        #[arg(value_name = "TENANT")]
+        tenant: String,
+        /// What its containers may do
+        #[arg(value_name = "EXCEPTION", value_parser = Exception::ALL.map(Exception::as_str), hide_possible_values = true)]
+        exception: String,
+        /// Why; it stands in the audit
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+    },
+    /// Revoke a security exception
+    Disallow {
+        /// Tenant
+        #[arg(value_name = "TENANT")]
+        tenant: String,
+        /// What its containers may do no more
+        #[arg(value_name = "EXCEPTION", value_parser = Exception::ALL.map(Exception::as_str))]
+        exception: String,
+    },
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Tenants) -> Outcome {
+    match verb {
+        Tenants::List => list(client, printer).await,
+        Tenants::Show { tenant } => show(client, printer, &tenant).await,
+        Tenants::Create {
+            tenant: name,
+            parent,
+            weight,
+        } => {
+            let request = TenantRequest {
+                name,
+                parent,
+                weight,
+            };
+            create(client, printer, request).await
+        }
+        Tenants::Set {
+            tenant,
+            parent,
+            top,
+            weight,
+            dry_run,
+        } => {
+            let change = TenantChange {
+                parent,
+                top,
+                weight,
+                dry_run,
+            };
+            set(client, printer, &tenant, change).await
+        }
+        Tenants::Allow {
+            tenant,
+            exception,
+            reason,
+        } => except(client, printer, &tenant, &exception, Some(reason)).await,
+        Tenants::Disallow { tenant, exception } => {
+            except(client, printer, &tenant, &exception, None).await
+        }
+    }
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: TenantList = client.get("/v1/tenants").await?;
+    printer.result(&list, |paint| {
+        cli_views::tenants(&list, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, tenant: &str) -> Outcome {
+    let list: TenantList = client.get("/v1/tenants").await?;
+    let found = find(&list, tenant)?;
+    printer.result(found, |paint| cli_views::tenant(found, paint))?;
+    Ok(exit::DONE)
+}
+
+/// The tenant of that name, or the names there are.
+pub fn find<'a>(list: &'a TenantList, tenant: &str) -> Result<&'a TenantView, Failure> {
+    list.tenants
+        .iter()
+        .find(|found| found.name == tenant)
+        .ok_or_else(|| {
+            let names: Vec<&str> = list
+                .tenants
+                .iter()
+                .map(|tenant| tenant.name.as_str())
+                .collect();
+            Failure::not_found(format!("no tenant `{tenant}`"))
+                .allowed(names.join(", "))
+                .hint(format!("platform tenants create {tenant}"))
+        })
+}
+
+async fn create(client: &Client, printer: &Printer, request: TenantRequest) -> Outcome {
+    let view: TenantView = client.change(Method::POST, "/v1/tenants", &request).await?;
+    printer.result(&view, |paint| cli_views::tenant(&view, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn set(client: &Client, printer: &Printer, tenant: &str, change: TenantChange) -> Outcome {
+    let path = format!("/v1/tenants/{tenant}");
+    let view: TenantView = client.change(Method::PUT, &path, &change).await?;
+    printer.result(&view, |paint| cli_views::tenant(&view, paint))?;
+    if change.dry_run {
+        printer.note("nothing was changed");
+    }
+    Ok(exit::DONE)
+}
+
+/// Grants an exception for a reason, or without a reason takes it back.
+async fn except(
+    client: &Client,
+    printer: &Printer,
+    tenant: &str,
+    exception: &str,
+    reason: Option<String>,
+) -> Outcome {
+    let path = format!(
+        "/v1/tenants/{}/exceptions/{}",
+        escape(tenant),
+        escape(exception)
+    );
+    let view: TenantView = match reason {
+        Some(reason) => {
+            let request = ExceptionRequest { reason };
+            client.change(Method::PUT, &path, &request).await?
+        }
+        None => client.delete(&path).await?,
+    };
+    printer.result(&view, |paint| cli_views::tenant(&view, paint))?;
+    Ok(exit::DONE)
+}

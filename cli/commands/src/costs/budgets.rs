@@ -1,0 +1,242 @@
+//! `platform budgets`.
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, escape, parse, time_zone};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{BudgetList, BudgetRequest, BudgetTag, BudgetView};
+
+/// A new budget warns from this percentage of its amount on: late enough to be news, early enough to act on.
+const WARN_AT_PERCENT: u32 = 80;
+
+/// `platform budgets`.
+#[derive(Debug, Subcommand)]
+pub enum Budgets {
+    /// List budgets with their spending and forecast
+    List,
+    /// Show the details of a budget
+    Show {
+        /// Budget
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
+    /// Create or update a budget; omitted settings stay unchanged
+    #[command(after_help = "\
+Examples:
+  platform budgets set nlp-month --tenant nlp --amount 5000 --stop
+  platform budgets set atlas --tag project=atlas --amount 20000 \\
+      --period quarter --warn-at 70
+
+  # which waiting runs it would hold back
+  platform budgets set nlp-month --amount 6000 --dry-run")]
+    Set(Box<Set>),
+    /// Remove a budget and lift its limit
+    Remove {
+        /// Budget
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Say what would be removed, change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// `platform budgets set`.
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+pub struct Set {
+    /// Budget
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Tenant whose spending counts, with all below it
+    #[arg(long, value_name = "TENANT", conflicts_with = "tag")]
+    pub tenant: Option<String>,
+    /// Cost tag whose runs' spending counts: project=atlas
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::tag)]
+    pub tag: Option<(String, String)>,
+    /// What may be spent in a period, in the policy's currency
+    #[arg(long = "amount", value_name = "MONEY", value_parser = parse::money_micro)]
+    pub amount_micro: Option<u64>,
+    /// Period in the platform's time zone; once: from now on, without end [default: month]
+    #[arg(long, value_name = "PERIOD", value_parser = ["week", "month", "quarter", "once"])]
+    pub period: Option<String>,
+    /// Warn from this much of the amount on, in percent [default: 80]
+    #[arg(long = "warn-at", value_name = "PERCENT")]
+    pub warn_at_percent: Option<u32>,
+    /// Start no run once it is spent; what runs goes on
+    #[arg(long, overrides_with = "no_stop")]
+    pub stop: bool,
+    /// Warn, and start runs all the same
+    #[arg(long)]
+    pub no_stop: bool,
+    /// Say what is spent and which waiting runs it would hold back, change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Budgets) -> Outcome {
+    match verb {
+        Budgets::List => list(client, printer).await,
+        Budgets::Show { name } => show(client, printer, &name).await,
+        Budgets::Set(args) => set(client, printer, *args).await,
+        Budgets::Remove { name, dry_run } => remove(client, printer, &name, dry_run).await,
+    }
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: BudgetList = client.get("/v1/budgets").await?;
+    let zone = time_zone::of_platform(client).await?;
+    printer.result(&list, |paint| {
+        cli_views::budgets(&list.budgets, &zone, paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
+    let list: BudgetList = client.get("/v1/budgets").await?;
+    let budget = find(&list, name).ok_or_else(|| absent(&list, name))?;
+    let zone = time_zone::of_platform(client).await?;
+    printer.result(budget, |_| cli_views::budget(budget, &zone))?;
+    Ok(exit::DONE)
+}
+
+async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
+    let Set { name, dry_run, .. } = args.clone();
+    let nothing = Set {
+        name: name.clone(),
+        dry_run,
+        ..Set::default()
+    };
+    if args == nothing {
+        return Err(
+            Failure::usage("nothing to change was named").hint("platform budgets set --help")
+        );
+    }
+    let list: BudgetList = client.get("/v1/budgets").await?;
+    let request = changed(find(&list, &name), args)?;
+    let path = format!("/v1/budgets/{}", escape(&name));
+    let zone = time_zone::of_platform(client).await?;
+    let budget: BudgetView = client.change(Method::PUT, &path, &request).await?;
+    printer.result(&budget, |_| cli_views::budget(&budget, &zone))?;
+    if dry_run {
+        printer.note("nothing was changed");
+    }
+    Ok(exit::DONE)
+}
+
+async fn remove(client: &Client, printer: &Printer, name: &str, dry_run: bool) -> Outcome {
+    if dry_run {
+        show(client, printer, name).await?;
+        printer.note("nothing was changed");
+        return Ok(exit::DONE);
+    }
+    let path = format!("/v1/budgets/{}", escape(name));
+    let budget: BudgetView = client.delete(&path).await?;
+    printer.result(&budget, |_| {
+        format!(
+            "removed {}: {} were spent\n",
+            name,
+            amounts::money(budget.spent_micro, &budget.currency)
+        )
+    })?;
+    Ok(exit::DONE)
+}
+
+fn find<'a>(list: &'a BudgetList, name: &str) -> Option<&'a BudgetView> {
+    list.budgets.iter().find(|budget| budget.name == name)
+}
+
+fn absent(list: &BudgetList, name: &str) -> Failure {
+    let names: Vec<&str> = list
+        .budgets
+        .iter()
+        .map(|budget| budget.name.as_str())
+        .collect();
+    Failure::not_found(format!("no budget `{name}`")).allowed(if names.is_empty() {
+        "none is set".to_owned()
+    } else {
+        names.join(", ")
+    })
+}
+
+/// The whole budget as it is to be: what the command line leaves out stays as it is.
+fn changed(known: Option<&BudgetView>, args: Set) -> Result<BudgetRequest, Failure> {
+    let name = args.name;
+    let (tenant, tag) = match (args.tenant, args.tag, known) {
+        (None, None, Some(known)) => (known.tenant.clone(), known.tag.clone()),
+        (None, None, None) => {
+            return Err(Failure::usage(format!(
+                "budget `{name}` is new, and whose it is was not said"
+            ))
+            .allowed("--tenant TENANT or --tag KEY=VALUE"));
+        }
+        (tenant, tag, _) => (tenant, tag.map(|(key, value)| BudgetTag { key, value })),
+    };
+    let amount_micro = args
+        .amount_micro
+        .or(known.map(|known| known.amount_micro))
+        .ok_or_else(|| {
+            Failure::usage(format!("budget `{name}` is new, and no amount was given"))
+                .hint("add --amount 5000")
+        })?;
+    let known_stop = known.is_some_and(|known| known.stop);
+    Ok(BudgetRequest {
+        tenant,
+        tag,
+        amount_micro,
+        period: args
+            .period
+            .or(known.map(|known| known.period.clone()))
+            .unwrap_or_else(|| "month".to_owned()),
+        warn_at_percent: args
+            .warn_at_percent
+            .or(known.map(|known| known.warn_at_percent))
+            .unwrap_or(WARN_AT_PERCENT),
+        stop: args.stop || (known_stop && !args.no_stop),
+        dry_run: args.dry_run,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures;
+
+    #[test]
+    fn what_is_not_named_stays_as_it_was() {
+        let known = fixtures::budget();
+        let changes = Set {
+            amount_micro: Some(1),
+            ..Set::default()
+        };
+        let request = changed(Some(&known), changes).unwrap();
+        assert_eq!(
+            (
+                request.tenant,
+                request.amount_micro,
+                request.period,
+                request.warn_at_percent,
+                request.stop
+            ),
+            (known.tenant, 1, known.period, 80, true)
+        );
+    }
+
+    #[test]
+    fn a_new_budget_says_whose_it_is_and_how_much() {
+        let refused = |changes| changed(None, changes).unwrap_err().to_string();
+        let of_nlp = Set {
+            tenant: Some("nlp".to_owned()),
+            ..Set::default()
+        };
+        assert!(refused(Set::default()).contains("--tag KEY=VALUE"));
+        assert!(refused(of_nlp.clone()).contains("--amount"));
+        let full = Set {
+            amount_micro: Some(5),
+            ..of_nlp
+        };
+        let request = changed(None, full).unwrap();
+        assert_eq!((request.period.as_str(), request.stop), ("month", false));
+    }
+}

@@ -1,0 +1,140 @@
+//! `platform cost`.
+
+use super::finance;
+use super::report::{CostFormat, print_costs, window};
+use clap::Args;
+use cli_client::parse::{self, months};
+use cli_client::{Client, time_zone, with_query};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::sheet;
+use cli_output::{Printer, amounts};
+use platform_proto::http::{CostReport, FromBooks, WasteReport};
+
+const EXAMPLES: &str = "\
+Examples:
+  # the last 30 days by team
+  platform cost
+
+  platform cost --by project --since 7d
+  platform cost --by month --since 2026-07
+  platform cost --by run --month 2026-11 --format spreadsheet > november.csv
+  platform cost export --format focus --month 2026-11 > focus.csv";
+
+/// `platform cost`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub struct Cost {
+    /// What finance asks for.
+    #[command(subcommand)]
+    pub finance: Option<finance::Finance>,
+    /// tenant, team, project, user, model, run, month, day, or any tag key (also as tag:KEY)
+    #[arg(long, value_name = "KEY", default_value = "team")]
+    pub by: String,
+    /// From when: 7d, 12h, 2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
+    #[arg(long, value_name = "WHEN", default_value = "30d", value_parser = parse::moment_text)]
+    pub since: String,
+    /// Until when [default: now]
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    pub until: Option<String>,
+    /// One month: 2026-11, last, this
+    #[arg(long, value_name = "MONTH", value_parser = months::choice, conflicts_with_all = ["since", "until"])]
+    pub month: Option<months::MonthChoice>,
+    /// Split the cost into useful, starting, idle, stalled and lost time
+    #[arg(long)]
+    pub waste: bool,
+    /// How to print it
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    pub format: CostFormat,
+}
+
+/// Prints what was spent between two moments, or runs a subcommand.
+pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
+    if let Some(verb) = args.finance {
+        return finance::run(client, printer, verb).await;
+    }
+    let zone = time_zone::of_platform(client).await?;
+    let (since_us, until_us) = match args.month {
+        Some(month) => zone.month(month.date(&zone, amounts::now_us())),
+        None => window(client, &args.since, args.until.as_deref()).await?,
+    };
+    // Without a given end, "now" is the platform's, whatever this machine's clock says.
+    let until_us = (args.month.is_some() || args.until.is_some()).then_some(until_us);
+    let mut by = args.by;
+    if means_tag(client, &by, since_us, until_us).await? {
+        // The first release, in which it was always the tag, did not have these options.
+        if args.month.is_some() || args.waste || args.format == CostFormat::Spreadsheet {
+            printer.note(&format!(
+                "grouped by date; for the cost tag `{by}` use --by tag:{by}"
+            ));
+            by = format!("calendar:{by}");
+        } else {
+            printer.note(&format!("runs have a cost tag `{by}`, so this is --by tag:{by}; for dates use --by calendar:{by}"));
+        }
+    }
+    if args.waste {
+        let report: FromBooks<WasteReport> = client
+            .get(&query("/v1/cost/waste", &by, since_us, until_us))
+            .await?;
+        let text = |paint| cli_views::waste(&report.report, paint);
+        let csv = |report: &WasteReport| sheet::csv(&cli_views::waste_sheet(report));
+        print_costs(
+            printer,
+            args.format,
+            &report,
+            text,
+            csv,
+            cli_views::waste_sheet,
+        )?;
+        return Ok(exit::DONE);
+    }
+    let path = path(&by, since_us, until_us);
+    let report: FromBooks<CostReport> = client.get(&path).await?;
+    let text = |paint| cli_views::cost(&report.report, &zone, paint);
+    print_costs(
+        printer,
+        args.format,
+        &report,
+        text,
+        cli_views::cost_csv,
+        cli_views::cost_sheet,
+    )?;
+    Ok(exit::DONE)
+}
+
+/// Whether the coordinator reads `month` or `day` as a cost tag. That depends on its version and on the runs of the period.
+async fn means_tag(
+    client: &Client,
+    by: &str,
+    since_us: u64,
+    until_us: Option<u64>,
+) -> Result<bool, Failure> {
+    if !matches!(by, "month" | "day") {
+        return Ok(false);
+    }
+    let report = async |prefix: &str| {
+        client
+            .get::<CostReport>(&path(&format!("{prefix}:{by}"), since_us, until_us))
+            .await
+    };
+    let is_tagged = report("tag")
+        .await?
+        .rows
+        .iter()
+        .any(|row| !row.key.is_empty());
+    // A coordinator that does not know the prefix returns it unchanged.
+    Ok(is_tagged && report("calendar").await?.by == by)
+}
+
+/// Where a cost report is asked for.
+pub fn path(by: &str, since_us: u64, until_us: Option<u64>) -> String {
+    query("/v1/cost", by, since_us, until_us)
+}
+
+fn query(route: &str, by: &str, since_us: u64, until_us: Option<u64>) -> String {
+    let query = [
+        ("by", Some(by.to_owned())),
+        ("since_us", Some(since_us.to_string())),
+        ("until_us", until_us.map(|at_us| at_us.to_string())),
+    ];
+    with_query(route, &query)
+}

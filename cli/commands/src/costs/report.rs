@@ -1,0 +1,106 @@
+//! The period and output format of cost and adoption reports.
+
+use clap::ValueEnum;
+use cli_client::{Client, time_zone};
+use cli_output::failure::Failure;
+use cli_output::sheet::{self, Sheet};
+use cli_output::{Paint, Printer, amounts};
+use platform_proto::http::FromBooks;
+use serde::Serialize;
+use std::io::IsTerminal as _;
+
+/// How to print costs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum CostFormat {
+    /// For people.
+    Table,
+    /// For programs.
+    Json,
+    /// Plain CSV, for programs.
+    Csv,
+    /// A CSV file that spreadsheets open right in any country.
+    Spreadsheet,
+}
+
+/// How to print a report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ReportFormat {
+    /// For people.
+    Table,
+    /// For programs.
+    Json,
+    /// For spreadsheets.
+    Csv,
+}
+
+/// From when until when a report is asked for, in microseconds.
+pub async fn window(
+    client: &Client,
+    since: &str,
+    until: Option<&str>,
+) -> Result<(u64, u64), Failure> {
+    let now_us = amounts::now_us();
+    let since_us = time_zone::moment_us(client, since, now_us).await?;
+    let until_us = match until {
+        Some(until) => time_zone::moment_us(client, until, now_us).await?,
+        None => now_us,
+    };
+    if since_us >= until_us {
+        return Err(Failure::usage(format!(
+            "--since {since} is not before --until {}",
+            until.unwrap_or("now")
+        )));
+    }
+    Ok((since_us, until_us))
+}
+
+/// As [`print`], and as a spreadsheet.
+pub(crate) fn print_costs<T: Serialize>(
+    printer: &Printer,
+    format: CostFormat,
+    books: &FromBooks<T>,
+    text: impl FnOnce(Paint) -> String,
+    csv: impl FnOnce(&T) -> String,
+    table: fn(&T) -> Sheet,
+) -> Result<(), Failure> {
+    let format = match format {
+        CostFormat::Spreadsheet if !printer.json => {
+            to_file_only("a spreadsheet", "> costs.csv")?;
+            printer.bytes(&sheet::spreadsheet(&table(&books.report)));
+            printer.missing(books.missing.as_ref());
+            return Ok(());
+        }
+        CostFormat::Json | CostFormat::Spreadsheet => ReportFormat::Json,
+        CostFormat::Table => ReportFormat::Table,
+        CostFormat::Csv => ReportFormat::Csv,
+    };
+    print(printer, format, books, text, csv)
+}
+
+/// Refuses to print what a terminal cannot show.
+pub(crate) fn to_file_only(what: &str, how: &str) -> Result<(), Failure> {
+    if std::io::stdout().is_terminal() {
+        let failure = Failure::usage(format!("{what} cannot be shown in a terminal"));
+        return Err(failure.hint(format!("write it to a file with: {how}")));
+    }
+    Ok(())
+}
+
+/// Prints a report in the format asked for; `--json` goes before it.
+pub fn print<T: Serialize>(
+    printer: &Printer,
+    format: ReportFormat,
+    books: &FromBooks<T>,
+    text: impl FnOnce(Paint) -> String,
+    csv: impl FnOnce(&T) -> String,
+) -> Result<(), Failure> {
+    match format {
+        ReportFormat::Json => printer.document(books),
+        ReportFormat::Csv if !printer.json => {
+            printer.text(&csv(&books.report));
+            printer.missing(books.missing.as_ref());
+            Ok(())
+        }
+        ReportFormat::Csv | ReportFormat::Table => printer.report(books, text),
+    }
+}

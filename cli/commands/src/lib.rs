@@ -1,0 +1,16 @@
+//! The commands that talk to the API, grouped by feature. Each file declares the options of a command and runs it.
+
+pub mod access;
+pub mod cluster;
+pub mod costs;
+pub mod pipelines;
+pub mod projects;
+pub mod runs;
+pub mod serving;
+pub mod support;
+pub mod tracking;
+
+#[cfg(test)]
+#[path = "../../views/src/tests/fixtures.rs"]
+#[allow(dead_code, reason = "the tests of the views use the rest")]
+mod fixtures;

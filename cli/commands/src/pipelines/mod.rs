@@ -1,0 +1,214 @@
+//! `platform pipelines`.
+
+pub mod schedule;
+
+use super::runs::cancel::{self, Cancel};
+use super::runs::logs::{self, Logs};
+use crate::runs::submit;
+use crate::runs::submit::args::RunArgs;
+use crate::support::alerts;
+use clap::{Args, Subcommand};
+use cli_client::{Client, Global, parse, with_query};
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::{Printer, amounts};
+use cli_views::graph;
+use platform_proto::http::{PipelineList, PipelineView};
+use schedule::ScheduleArgs;
+use std::path::PathBuf;
+
+const RUN_EXAMPLES: &str = "\
+Examples:
+  # the pipeline in this file
+  platform pipelines run nightly.py
+
+  platform pipelines run flows.py:nightly --param day=2026-11-01
+
+  # without the cache
+  platform pipelines run nightly.py --fresh
+
+  # here and now, in one process
+  platform pipelines run nightly.py --dev
+
+The flags are those of `platform run`. Steps get the same packages, pool, image, secrets, variables and tags, and ask for \
+their own devices. Arguments of the script itself go behind `--`.";
+
+/// `platform pipelines`.
+#[derive(Debug, Subcommand)]
+pub enum Pipelines {
+    /// List pipeline runs, newest first
+    List {
+        /// Only runs of this pipeline
+        #[arg(value_name = "NAME")]
+        name: Option<String>,
+        /// How many
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        limit: u32,
+    },
+    /// Show a pipeline's steps with durations, costs and cache hits
+    Show {
+        /// The pipeline run.
+        #[command(flatten)]
+        which: Which,
+        /// List every step, also of a large `map`
+        #[arg(long)]
+        all: bool,
+        /// Also draw the steps into a picture
+        #[arg(long, value_name = "FILE")]
+        svg: Option<PathBuf>,
+    },
+    /// Print or follow the log of a pipeline or one of its steps
+    Logs {
+        /// The pipeline run.
+        #[command(flatten)]
+        which: Which,
+        /// Name of a step's function, or of its run; of several the first that has failed, else the last
+        #[arg(long, value_name = "NAME")]
+        step: Option<String>,
+        /// Go on until it ends; exits with its exit code
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Run a pipeline and follow its progress
+    #[command(after_help = RUN_EXAMPLES, mut_arg("command", |arg| arg.trailing_var_arg(false).help("FILE.py, or FILE.py:NAME for one of several")))]
+    Run(Box<RunArgs>),
+    /// Stop a pipeline and its steps
+    Stop {
+        /// The pipeline run.
+        #[command(flatten)]
+        which: Which,
+        /// Why, for the audit
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+        /// Say what would be stopped, stop nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Schedule a pipeline (same as `platform schedule`)
+    Schedule(Box<ScheduleArgs>),
+}
+
+/// One run of a pipeline.
+#[derive(Debug, Args)]
+pub struct Which {
+    /// Its run (run-17), or its name for the newest run
+    #[arg(value_name = "PIPELINE")]
+    pipeline: String,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(global: &Global, printer: &Printer, verb: Pipelines) -> Outcome {
+    match verb {
+        Pipelines::Run(mut args) => {
+            args.pipeline.is_required = true;
+            submit::run(global, printer, *args).await
+        }
+        Pipelines::Schedule(args) => schedule::run(global, printer, *args).await,
+        Pipelines::List { name, limit } => {
+            let client = &global.client()?;
+            let list = list(client, name, limit).await?;
+            printer.result(&list, |paint| {
+                cli_views::pipelines(&list.pipelines, amounts::now_us(), paint)
+            })?;
+            alerts::mention(client, printer).await;
+            Ok(exit::DONE)
+        }
+        Pipelines::Show { which, all, svg } => {
+            let pipeline = which.find(&global.client()?).await?;
+            let now_us = amounts::now_us();
+            printer.result(&pipeline, |paint| {
+                cli_views::pipeline(&pipeline, all, now_us, paint)
+            })?;
+            if let Some(path) = svg {
+                std::fs::write(&path, graph::svg(&pipeline, now_us))
+                    .map_err(on_path("write", &path))?;
+                printer.note(&format!("the picture is {}", path.display()));
+            }
+            Ok(exit::DONE)
+        }
+        Pipelines::Logs {
+            which,
+            step,
+            follow,
+        } => {
+            let client = &global.client()?;
+            let pipeline = which.find(client).await?;
+            let run = match step {
+                Some(step) => step_run(&pipeline, &step)?,
+                None => pipeline.run.id,
+            };
+            logs::run(
+                client,
+                printer,
+                Logs {
+                    run,
+                    follow,
+                    ..Logs::default()
+                },
+            )
+            .await
+        }
+        Pipelines::Stop {
+            which,
+            reason,
+            yes,
+            dry_run,
+        } => {
+            let client = &global.client()?;
+            let runs = vec![which.find(client).await?.run.id];
+            cancel::run(
+                client,
+                printer,
+                Cancel {
+                    runs,
+                    reason,
+                    yes,
+                    dry_run,
+                },
+            )
+            .await
+        }
+    }
+}
+
+async fn list(client: &Client, name: Option<String>, limit: u32) -> Result<PipelineList, Failure> {
+    let query = [("name", name), ("limit", Some(limit.to_string()))];
+    client.get(&with_query("/v1/pipelines", &query)).await
+}
+
+impl Which {
+    async fn find(self, client: &Client) -> Result<PipelineView, Failure> {
+        let name = self.pipeline;
+        let id = match parse::run_id(&name) {
+            Ok(id) => id,
+            Err(_) => match list(client, Some(name.clone()), 1).await?.pipelines.pop() {
+                Some(newest) => newest.run.id,
+                None => {
+                    return Err(Failure::not_found(format!("no pipeline `{name}` has run"))
+                        .hint("see them with: platform pipelines list"));
+                }
+            },
+        };
+        client.get(&format!("/v1/pipelines/{id}")).await
+    }
+}
+
+fn step_run(pipeline: &PipelineView, name: &str) -> Result<String, Failure> {
+    let mut named = pipeline
+        .steps
+        .iter()
+        .filter(|step| step.function == name || step.name == name);
+    let failed = named.clone().find(|step| step.state == "failed");
+    let step = failed.or_else(|| named.next_back()).ok_or_else(|| {
+        let functions: std::collections::BTreeSet<&str> = pipeline
+            .steps
+            .iter()
+            .map(|step| step.function.as_str())
+            .collect();
+        Failure::not_found(format!("{} has no step `{name}`", pipeline.run.id))
+            .allowed(Vec::from_iter(functions).join(", "))
+    })?;
+    Ok(step.run.clone())
+}

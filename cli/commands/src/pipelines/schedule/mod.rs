@@ -1,0 +1,326 @@
+//! `platform schedule`.
+
+mod name_conflict;
+
+use crate::runs::submit::args::RunArgs;
+use crate::runs::submit::{self, prepare};
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use clap::{Args, Subcommand};
+use cli_client::{Client, Global, escape, parse, with_query};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit};
+use http::Method;
+use name_conflict::{check, remember};
+use platform_proto::http::{
+    CronTrigger, DataTrigger, Missed, Overlap, ScheduleChangeRequest, ScheduleList,
+    ScheduleRequest, ScheduleView, Triggers,
+};
+use std::path::Path;
+
+const EXAMPLES: &str = "\
+Examples:
+  platform schedule nightly.py --cron '30 2 * * *' --time-zone Europe/Berlin \\
+      --param day={date}
+  platform schedule nightly.py --on-change s3://lake/churn/ --check-every 1h
+
+  # when the model drifts, or its accuracy falls
+  platform schedule nightly.py --on-alert churn
+
+  platform schedule report.py --after-pipeline nightly
+  platform schedule list
+
+The schedule keeps the folder as it is now: repeat the command to change code or triggers. It is named after the pipeline \
+or script, or by --name. {date} and {time} in arguments become the time for which it runs.";
+
+const WHEN: &str = "When";
+/// Flags of `platform run` that mean nothing for a schedule.
+const NOT_SCHEDULED: [&str; 9] = [
+    "after",
+    "array",
+    "parameters",
+    "mode",
+    "samples",
+    "seed",
+    "at_most",
+    "detach",
+    "dev",
+];
+
+/// `platform schedule`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = EXAMPLES,
+    args_conflicts_with_subcommands = true,
+    arg_required_else_help = true,
+    mut_args(for_a_schedule)
+)]
+pub struct ScheduleArgs {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    when: When,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+fn for_a_schedule(arg: clap::Arg) -> clap::Arg {
+    match arg.get_id().as_str() {
+        "command" => arg.trailing_var_arg(false).help("FILE.py, FILE.py:PIPELINE, or -- PROGRAM [ARGS]"),
+        "name" => arg.help("Name of the schedule and its runs [default: that of the pipeline, or the script and its folder]"),
+        "dry_run" => arg.help("Check the schedule and print its next times, change nothing"),
+        id if NOT_SCHEDULED.contains(&id) => arg.hide(true),
+        _ => arg,
+    }
+}
+
+/// The triggers, and what to do when a run cannot start.
+#[derive(Debug, Args)]
+struct When {
+    /// Times: minute, hour, day, month and weekday, as in '30 2 * * mon-fri'; or @daily, @hourly
+    #[arg(long, value_name = "EXPRESSION", help_heading = WHEN)]
+    cron: Option<String>,
+    /// Time zone of --cron, {date} and {time}: Europe/Berlin [default: this machine's]
+    #[arg(long, visible_alias = "timezone", value_name = "ZONE", help_heading = WHEN)]
+    time_zone: Option<String>,
+    /// Times that pass while the platform is down: skip them, run once for the latest, or run all in turn [default: once]
+    #[arg(long, value_name = "RULE", requires = "cron", help_heading = WHEN,
+        value_parser = PossibleValuesParser::new(["skip", "once", "all"]).map(|rule| match rule.as_str() {
+            "skip" => Missed::Skip,
+            "all" => Missed::All,
+            _ => Missed::Once,
+        }))]
+    missed: Option<Missed>,
+    /// When this data changes: an absolute path, a URL, or FILE.py:FUNCTION for a value that changes with a table
+    #[arg(long, value_name = "ADDRESS", help_heading = WHEN)]
+    on_change: Option<String>,
+    /// Time between two checks of that data [default: 15m]
+    #[arg(long = "check-every", value_name = "TIME", value_parser = parse::duration_ms, requires = "on_change", help_heading = WHEN)]
+    check_every_ms: Option<u64>,
+    /// When this model drifts in production, or its live accuracy falls; repeatable
+    #[arg(long, value_name = "MODEL", help_heading = WHEN)]
+    on_alert: Vec<String>,
+    /// When a run of this pipeline has succeeded
+    #[arg(long, value_name = "NAME", help_heading = WHEN)]
+    after_pipeline: Option<String>,
+    /// While the previous run has not ended: refuse the new one, queue it, or replace the previous one [default: refuse]
+    #[arg(long, value_name = "RULE", help_heading = WHEN,
+        value_parser = PossibleValuesParser::new(["refuse", "queue", "replace"]).map(|rule| match rule.as_str() {
+            "queue" => Overlap::Queue,
+            "replace" => Overlap::Replace,
+            _ => Overlap::Refuse,
+        }))]
+    overlap: Option<Overlap>,
+    /// Pause after so many failures in a row
+    #[arg(long, value_name = "N", default_value_t = 3, help_heading = WHEN)]
+    max_failures: u32,
+}
+
+/// What is done with schedules that exist.
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List schedules with their next start and last run
+    List,
+    /// Show a schedule and its recent runs
+    Show(Named),
+    /// Pause a schedule; a run in progress continues
+    Pause {
+        #[command(flatten)]
+        named: Named,
+        /// Why
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// Resume a schedule, skipping the starts that it missed
+    Resume(Named),
+    /// Trigger a schedule now
+    Start(Named),
+    /// Take ownership of a schedule and resume it (tenant admins)
+    TakeOver(Named),
+    /// Remove a schedule; a run in progress continues
+    Remove {
+        #[command(flatten)]
+        named: Named,
+        /// Say what would be removed, change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// One schedule.
+#[derive(Debug, Args)]
+struct Named {
+    /// Schedule
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Its tenant [default: yours]
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<String>,
+}
+
+impl Named {
+    fn path(&self, action: &str) -> String {
+        let path = format!("/v1/schedules/{}{action}", escape(&self.name));
+        with_query(&path, &[("tenant", self.tenant.clone())])
+    }
+
+    async fn change(
+        &self,
+        client: &Client,
+        action: &str,
+        reason: Option<String>,
+    ) -> Result<ScheduleView, Failure> {
+        client
+            .change(
+                Method::POST,
+                &self.path(action),
+                &ScheduleChangeRequest { reason },
+            )
+            .await
+    }
+}
+
+/// Sets a schedule, or runs one of the subcommands.
+pub async fn run(global: &Global, printer: &Printer, args: ScheduleArgs) -> Outcome {
+    let Some(verb) = args.verb else {
+        return set(global, printer, args.when, args.run).await;
+    };
+    let client = &global.client()?;
+    let (schedule, note): (ScheduleView, &str) = match verb {
+        Verb::List => {
+            let list: ScheduleList = client.get("/v1/schedules").await?;
+            printer.result(&list, |paint| cli_views::schedules(&list.schedules, paint))?;
+            return Ok(exit::DONE);
+        }
+        Verb::Show(named) => (client.get(&named.path("")).await?, ""),
+        Verb::Pause { named, reason } => (named.change(client, "/pause", reason).await?, ""),
+        Verb::Resume(named) => (named.change(client, "/resume", None).await?, ""),
+        Verb::Start(named) => (
+            named.change(client, "/start", None).await?,
+            "its run is next; see it with: platform ps",
+        ),
+        Verb::TakeOver(named) => (named.change(client, "/take-over", None).await?, ""),
+        Verb::Remove {
+            named,
+            dry_run: true,
+        } => (client.get(&named.path("")).await?, "nothing was changed"),
+        Verb::Remove { named, .. } => {
+            let removed: ScheduleView = client.delete(&named.path("")).await?;
+            printer.result(&removed, |_| format!("removed schedule {}\n", removed.name))?;
+            return Ok(exit::DONE);
+        }
+    };
+    show(printer, &schedule, note)
+}
+
+fn show(printer: &Printer, schedule: &ScheduleView, note: &str) -> Outcome {
+    printer.result(schedule, |paint| cli_views::schedule(schedule, paint))?;
+    if !note.is_empty() {
+        printer.note(note);
+    }
+    Ok(exit::DONE)
+}
+
+async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> Outcome {
+    if args.array.is_some() || args.sweep.is_some() || args.dev || args.detach {
+        return Err(Failure::usage(
+            "a schedule starts one run, and takes no --array, --sweep, --dev or --detach",
+        )
+        .hint("for many runs, schedule a pipeline that maps a step"));
+    }
+    // A mistaken word would be taken for a program, and fail only at night.
+    if let Some(word) = args
+        .command
+        .first()
+        .filter(|word| !word.contains(['.', '/']))
+        && !submit::is_separated()
+    {
+        return Err(Failure::usage(format!(
+            "`{word}` is neither a file nor a subcommand of `platform schedule`"
+        ))
+        .hint(format!(
+            "name the file, as in {word}.py; a program goes behind `--`"
+        )));
+    }
+    let triggers = when.triggers(&args.folder)?;
+    let (name, dry_run) = (args.name.clone(), args.dry_run);
+    let folder = args.folder.canonicalize().unwrap_or_default();
+    let prepared = prepare::prepare(args, true)?;
+    let client = &global.client()?;
+    let planned = submit::plan_with_package(client, printer, prepared).await?;
+    for warning in &planned.plan.warnings {
+        printer.note(warning);
+    }
+    let spec = planned.request.spec;
+    let is_named = name.is_some();
+    let name = name.unwrap_or_else(|| spec.name.to_lowercase());
+    let path = format!("/v1/schedules/{}", escape(&name));
+    let mut request = ScheduleRequest {
+        spec,
+        triggers,
+        dry_run: true,
+    };
+    let checked: ScheduleView = client.change(Method::PUT, &path, &request).await?;
+    let existing: ScheduleList = client.get("/v1/schedules").await?;
+    let old = existing
+        .schedules
+        .iter()
+        .find(|old| (&old.tenant, &old.name) == (&checked.tenant, &checked.name));
+    if let Some(old) = old {
+        printer.note(&check(old, &checked, &folder, is_named)?);
+    }
+    if dry_run {
+        return show(printer, &checked, "nothing was changed");
+    }
+    if !planned.upload.stored {
+        submit::send(client, printer, planned.package).await?;
+    }
+    remember(&checked, &folder);
+    request.dry_run = false;
+    show(
+        printer,
+        &client.change(Method::PUT, &path, &request).await?,
+        "",
+    )
+}
+
+impl When {
+    fn triggers(self, folder: &Path) -> Result<Triggers, Failure> {
+        const CHECK_EVERY_MS: u64 = 15 * 60_000;
+        self.on_change
+            .iter()
+            .try_for_each(|address| check_address(address, folder))?;
+        let of_machine = || {
+            jiff::tz::TimeZone::system()
+                .iana_name()
+                .unwrap_or("UTC")
+                .to_owned()
+        };
+        Ok(Triggers {
+            cron: self.cron.map(|expression| CronTrigger {
+                expression,
+                missed: self.missed.unwrap_or_default(),
+            }),
+            data: self.on_change.map(|address| DataTrigger {
+                address,
+                every_ms: self.check_every_ms.unwrap_or(CHECK_EVERY_MS),
+            }),
+            alerts: self.on_alert,
+            after_pipeline: self.after_pipeline,
+            time_zone: self.time_zone.unwrap_or_else(of_machine),
+            overlap: self.overlap.unwrap_or_default(),
+            most_failures: self.max_failures,
+        })
+    }
+}
+
+/// Refuses data in the project's folder: a schedule has a copy of that, which never changes.
+fn check_address(address: &str, folder: &Path) -> Result<(), Failure> {
+    let file = address.rsplit_once(':').map(|(file, _)| file);
+    match file.filter(|file| file.ends_with(".py")) {
+        Some(file) if folder.join(file).is_file() => Ok(()),
+        Some(file) => Err(Failure::usage(format!("{file} is not in the folder {}", folder.display()))),
+        None if address.starts_with('/') || address.contains("://") => Ok(()),
+        None => Err(Failure::usage(format!("{address} would be looked for in the schedule's copy of the folder, which never changes"))
+            .allowed("an absolute path that the nodes reach, a URL, or FILE.py:FUNCTION")),
+    }
+}

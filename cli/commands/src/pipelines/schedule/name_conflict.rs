@@ -1,0 +1,70 @@
+//! Tells an update of a schedule from another project that has the same default name.
+
+use cli_output::failure::Failure;
+use platform_proto::http::ScheduleView;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Says what `new`, from `folder`, replaces. Replacing another project's schedule needs `--name`.
+pub(super) fn check(
+    old: &ScheduleView,
+    new: &ScheduleView,
+    folder: &Path,
+    is_named: bool,
+) -> Result<String, Failure> {
+    let name = &old.name;
+    let other_folder = origin(old)
+        .filter(|origin| origin != folder && old.spec.source_sha256 != new.spec.source_sha256);
+    let old_script = other_folder.unwrap_or_default().join(script(old));
+    let cron = old
+        .triggers
+        .cron
+        .as_ref()
+        .map(|cron| format!(" at {:?}", cron.expression));
+    let described = format!(
+        "schedule {name} of {}, which runs {old_script:?}{}",
+        old.owner,
+        cron.unwrap_or_default()
+    );
+    if !is_named && old_script != Path::new(script(new)) {
+        return Err(
+            Failure::usage(format!("this would replace {described}")).hint(format!(
+                "keep both with --name OTHER, or replace it with --name {name}"
+            )),
+        );
+    }
+    Ok(format!(
+        "this replaces {described}; another project needs its own --name"
+    ))
+}
+
+/// Records on this machine which folder was scheduled. Without the record, only script names are compared.
+pub(super) fn remember(schedule: &ScheduleView, folder: &Path) {
+    if let Some(record) = record(schedule) {
+        let _ = fs::create_dir_all(record.with_file_name(""));
+        let _ = fs::write(record, folder.as_os_str().as_encoded_bytes());
+    }
+}
+
+/// The folder that was scheduled, unless it was moved or was a temporary checkout.
+fn origin(schedule: &ScheduleView) -> Option<PathBuf> {
+    let folder = PathBuf::from(fs::read_to_string(record(schedule)?).ok()?);
+    folder.is_dir().then_some(folder)
+}
+
+fn record(schedule: &ScheduleView) -> Option<PathBuf> {
+    let name = Path::new(schedule.spec.source_sha256.as_ref()?).file_name()?;
+    Some(
+        cli_client::config::home()
+            .ok()?
+            .join("scheduled")
+            .join(name),
+    )
+}
+
+fn script(schedule: &ScheduleView) -> &str {
+    let command = &schedule.spec.command;
+    let file = command.iter().find(|word| word.ends_with(".py"));
+    file.or(command.first())
+        .map_or("", |word| word.trim_start_matches("./"))
+}

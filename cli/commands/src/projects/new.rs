@@ -1,0 +1,171 @@
+//! `platform new`: a project from a template, in a folder of its own.
+
+use super::templates::{self as known, TEMPLATE_TAG};
+use crate::runs::submit::project_file::FILE;
+use clap::Args;
+use cli_client::{Global, parse};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_project::templates::{RECORD, Record, Template, named};
+use jiff::{Timestamp, Unit};
+use platform_proto::http::Whoami;
+use platform_spec::is_name;
+use serde_json::json;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const EXAMPLES: &str = "\
+Examples:
+  # which templates there are
+  platform new
+
+  # a project in the new folder churn
+  platform new --template tabular-classifier churn
+
+  platform new --template tabular-classifier churn --set target_column=has_left";
+
+/// `platform new`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct New {
+    /// New folder of the project
+    #[arg(value_name = "FOLDER", requires = "template")]
+    pub folder: Option<PathBuf>,
+    /// What it begins as
+    #[arg(long, short, value_name = "NAME", requires = "folder")]
+    pub template: Option<String>,
+    /// Name of the project and of its models [default: that of the folder]
+    #[arg(long, value_name = "NAME", requires = "folder")]
+    pub name: Option<String>,
+    /// Team that is charged for its runs [default: your tenant]
+    #[arg(long, value_name = "TEAM", requires = "folder")]
+    pub team: Option<String>,
+    /// Another value for a variable of the template; repeatable
+    #[arg(long = "set", value_name = "VARIABLE=VALUE", value_parser = parse::key_value, requires = "folder")]
+    pub variables: Vec<(String, String)>,
+}
+
+/// `platform new`.
+pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
+    let (Some(folder), Some(template)) = (&args.folder, &args.template) else {
+        return known::list(global, printer).await;
+    };
+    let template = named(known::all(global, printer).await?, template)?;
+    let record = Record {
+        project_name: name(&args, folder)?,
+        template: template.name.clone(),
+        created_at: now()?,
+        variables: template.values(&args.variables)?,
+    };
+    let team = match args.team {
+        Some(team) => Some(team),
+        None => known::answer::<Whoami>(global, "/v1/whoami")
+            .await
+            .map(|whoami| whoami.tenant),
+    };
+    create(folder, &template, &record, team.as_deref())?;
+    let path = folder.canonicalize().map_err(on_path("open", folder))?;
+    printer.result(&json!({"path": path, "project": record, "team": team}), |_| {
+        format!(
+            "Created project at {}\n\nNext steps:\n  cd {}\n  platform run --dev\n  platform deploy\n",
+            path.display(),
+            folder.display()
+        )
+    })?;
+    printer.note(&match team {
+        Some(team) => format!("its runs are charged to team={team}: change that in {FILE}"),
+        None => "no platform answers yet: start one with `platform up`, or type `platform login`"
+            .to_owned(),
+    });
+    Ok(exit::DONE)
+}
+
+/// As asked, else what of the folder's name a name may have.
+fn name(args: &New, folder: &Path) -> Result<String, Failure> {
+    let asked = args.name.clone().unwrap_or_else(|| {
+        let folder = std::path::absolute(folder).unwrap_or_default();
+        let name = folder.file_name().unwrap_or_default();
+        let name = name.to_string_lossy().to_lowercase();
+        let letter = |letter: char| match letter {
+            'a'..='z' | '0'..='9' | '.' | '_' => letter,
+            _ => '-',
+        };
+        let name: String = name.chars().map(letter).collect();
+        name.trim_matches(['-', '.', '_']).to_owned()
+    });
+    match is_name(&asked) {
+        true => Ok(asked),
+        false => Err(Failure::usage(format!("`{asked}` is no name for a project"))
+            .allowed("1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit")
+            .hint("choose one with --name")),
+    }
+}
+
+fn now() -> Result<String, Failure> {
+    let now = Timestamp::now().round(Unit::Second);
+    let now = now.map_err(|error| Failure::error(format!("the clock cannot be read: {error}")))?;
+    Ok(now.to_string())
+}
+
+/// Writes the project. Nothing that is there is touched.
+fn create(
+    folder: &Path,
+    template: &Template,
+    record: &Record,
+    team: Option<&str>,
+) -> Result<(), Failure> {
+    let mut files = template.render(&record.project_name, &record.variables)?;
+    let settings = files.remove(Path::new(FILE)).unwrap_or_default();
+    let mut settings = String::from_utf8_lossy(&settings).into_owned();
+    settings.push_str("\n# Who is charged, and what the project began as.\n[tags]\n");
+    let tags = [("team", team), (TEMPLATE_TAG, Some(&*template.name))];
+    for (key, value) in tags {
+        if let Some(value) = value {
+            settings.push_str(&format!("{key} = {}\n", toml::Value::from(value)));
+        }
+    }
+    files.insert(FILE.into(), settings.trim_start().as_bytes().to_vec());
+    let is_taken = match fs::read_dir(folder) {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(_) => folder.exists(),
+    };
+    if is_taken {
+        return Err(
+            Failure::usage(format!("{} exists already", folder.display()))
+                .allowed("a new folder, or an empty one")
+                .hint("nothing was written"),
+        );
+    }
+    fs::create_dir_all(folder).map_err(on_path("create", folder))?;
+    for (path, content) in files {
+        let path = folder.join(path);
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent).map_err(on_path("create", parent))?;
+        }
+        fs::write(&path, content).map_err(on_path("write", &path))?;
+    }
+    let path = folder.join(RECORD);
+    let text = serde_json::to_string_pretty(record);
+    let text = text.map_err(|error| Failure::error(error.to_string()))? + "\n";
+    fs::write(&path, text).map_err(on_path("write", &path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_project_is_named_after_its_folder_as_far_as_a_name_may_be() {
+        let none = New {
+            folder: None,
+            template: None,
+            name: None,
+            team: None,
+            variables: Vec::new(),
+        };
+        let named = |folder: &str| name(&none, Path::new(folder)).ok();
+        assert_eq!(named("work/My Churn!").as_deref(), Some("my-churn"));
+        assert_eq!(named("churn.v2").as_deref(), Some("churn.v2"));
+        assert_eq!(named(".."), None);
+    }
+}

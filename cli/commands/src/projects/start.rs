@@ -1,0 +1,130 @@
+//! `platform start`: a newcomer's way to a first model behind a URL. Each step is a command that they could have typed, and
+//! is left out where it is done already, so whoever was interrupted goes on where they were.
+
+use clap::Args;
+use cli_client::{Client, Global, escape};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_project::templates::{self, RECORD};
+use platform_proto::http::{DeploymentView, ModelView, Whoami};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const TEMPLATE: &str = "tabular-classifier";
+const STEPS: usize = 4;
+
+/// `platform start`.
+#[derive(Debug, Args)]
+pub struct Start {
+    /// Folder of your first project
+    #[arg(value_name = "FOLDER", default_value = "first-model")]
+    pub folder: PathBuf,
+}
+
+/// `platform start`.
+pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
+    let client = global.client()?;
+    let whoami: Whoami = client.get("/v1/whoami").await?;
+    let folder = &args.folder;
+    let walk = Walk {
+        global,
+        printer,
+        again: format!("platform start {}", folder.display()),
+    };
+
+    if !folder.join(RECORD).exists() {
+        let name = format!("{}-first-model", whoami.user);
+        let target = folder.display().to_string();
+        let command = ["new", "--template", TEMPLATE, "--name", &name, &target];
+        walk.step(
+            1,
+            "a project: code, sample data and tests",
+            Path::new("."),
+            &command,
+        )?;
+    }
+    let model = templates::project(folder)?.project_name;
+    if newest(&client, &model).await.is_none() {
+        walk.step(
+            2,
+            "train a model, record it and register it",
+            folder,
+            &["run"],
+        )?;
+    }
+    let version = newest(&client, &model).await.ok_or_else(|| {
+        Failure::error(format!("the run has registered no model {model}")).hint("platform ps")
+    })?;
+    let path = format!("/v1/deployments/{}", escape(&model));
+    let served = client.get::<DeploymentView>(&path).await;
+    if !served.is_ok_and(|served| served.releases.iter().any(|one| one.version == version)) {
+        walk.step(3, "test it, and serve it at a URL", folder, &["deploy"])?;
+    }
+    let version = version.to_string();
+    let ask = ["predict", &model, "--version", &version];
+    walk.step(4, "ask it", folder, &ask)?;
+    printer.note(&format!(
+        "\nthat was all. {0}/README.md says how to use your own data; then:\n  cd {0}\n  platform run\n  platform deploy {model} --production",
+        folder.display()
+    ));
+    Ok(exit::DONE)
+}
+
+async fn newest(client: &Client, model: &str) -> Option<u64> {
+    let path = format!("/v1/models/{}", escape(model));
+    let model: ModelView = client.get(&path).await.ok()?;
+    model.versions.last().map(|version| version.version)
+}
+
+struct Walk<'a> {
+    global: &'a Global,
+    printer: &'a Printer,
+    /// What goes on from here.
+    again: String,
+}
+
+impl Walk<'_> {
+    /// Shows a command, and runs it as if it had been typed.
+    fn step(
+        &self,
+        number: usize,
+        about: &str,
+        folder: &Path,
+        command: &[&str],
+    ) -> Result<(), Failure> {
+        let paint = self.printer.err;
+        self.printer.note(&format!(
+            "\n{}\n$ platform {}",
+            paint.bold(&format!("{number} of {STEPS}: {about}")),
+            command.join(" ")
+        ));
+        let own = std::env::current_exe().map_err(|error| {
+            Failure::error(format!("cannot find this program's own file: {error}"))
+        })?;
+        let mut child = Command::new(own);
+        child.args(command).current_dir(folder);
+        let flags = [("--json", self.global.json), ("--quiet", self.global.quiet)];
+        child.args(
+            flags
+                .iter()
+                .filter(|(_, is_set)| *is_set)
+                .map(|(flag, _)| flag),
+        );
+        // Flags of every command, as the environment says them.
+        let typed = [
+            ("PLATFORM_URL", &self.global.url),
+            ("PLATFORM_TOKEN", &self.global.token),
+        ];
+        for (variable, value) in typed {
+            child.envs(value.as_ref().map(|value| (variable, value)));
+        }
+        let ended = child
+            .status()
+            .map_err(|error| Failure::error(format!("cannot start: {error}")))?;
+        if ended.success() {
+            return Ok(());
+        }
+        let failure = Failure::error("this step has failed; the reason is above");
+        Err(failure.hint(format!("once that is mended, go on with: {}", self.again)))
+    }
+}

@@ -1,0 +1,379 @@
+//! `platform artifacts`: lists and downloads the files that runs kept. The kernel resolves their paths beneath the target
+//! folder, so that no file name can write outside it.
+
+use super::attach;
+use cap_std::ambient_authority;
+use cap_std::fs::{Dir, OpenOptions};
+use clap::Subcommand;
+use cli_client::{Client, parse, why_silent};
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::{Printer, amounts};
+use cli_project::pack;
+use http_body_util::BodyExt;
+use platform_proto::http::{ArtifactView, HeldOutputs, RunView, TrackedRun};
+use sha2::{Digest, Sha256};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+/// `platform artifacts`.
+#[derive(Debug, Subcommand)]
+pub enum Artifacts {
+    /// List the artifacts of a run
+    List {
+        /// Run: run-17, or 17
+        #[arg(value_name = "RUN", value_parser = parse::run_id)]
+        run: String,
+    },
+    /// Download one or all artifacts of a run
+    #[command(after_help = "\
+Examples:
+  # all of them, into ./run-17
+  platform artifacts download run-17
+
+  # one, into ./run-17/plots/loss.png
+  platform artifacts download run-17 plots/loss.png
+
+  # a folder of them, into ./figures/plots
+  platform artifacts download run-17 plots --to figures")]
+    Download {
+        /// Run: run-17, or 17
+        #[arg(value_name = "RUN", value_parser = parse::run_id)]
+        run: String,
+        /// File or folder [default: all]
+        #[arg(value_name = "PATH")]
+        path: Option<String>,
+        /// Where to put them [default: a folder named after the run]
+        #[arg(long, value_name = "DIR")]
+        to: Option<PathBuf>,
+        /// First fetch the outputs that exceeded the limit from their nodes
+        #[arg(long)]
+        from_node: bool,
+    },
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Artifacts) -> Outcome {
+    match verb {
+        Artifacts::List { run } => list(client, printer, &run).await,
+        Artifacts::Download {
+            run,
+            path,
+            to,
+            from_node,
+        } => {
+            let unavailable = match from_node {
+                true => upload_held(client, printer, &run).await?,
+                false => None,
+            };
+            let downloaded = download(client, printer, &run, path.as_deref(), to).await;
+            unavailable.map_or(downloaded, Err)
+        }
+    }
+}
+
+/// Has the nodes upload the outputs that they hold, and waits for them. Returns the error about those that they cannot.
+async fn upload_held(
+    client: &Client,
+    printer: &Printer,
+    run: &str,
+) -> Result<Option<Failure>, Failure> {
+    all_sent(client, printer, of_platform(client, run).await?).await?;
+    let mut announced = None;
+    loop {
+        let held: HeldOutputs = client
+            .change(http::Method::POST, &format!("/v1/runs/{run}/outputs"), &())
+            .await?;
+        let Some(report) = held.uploading.first() else {
+            return Ok(held.unavailable.first().map(|report| {
+                let why = report.error.as_deref().unwrap_or_default();
+                Failure::unavailable(format!(
+                    "cannot fetch the outputs of attempt {} from {}: {why}",
+                    report.attempt, report.node
+                ))
+            }));
+        };
+        if announced.replace(report.node.clone()).as_ref() != Some(&report.node) {
+            printer.note(&format!(
+                "waiting for {} to upload the outputs",
+                report.node
+            ));
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    }
+}
+
+async fn list(client: &Client, printer: &Printer, run: &str) -> Outcome {
+    let mut known = of_platform(client, run).await?;
+    if printer.json {
+        // JSON lists files only and cannot say that more will come, so wait until all have.
+        known = all_sent(client, printer, known).await?;
+    }
+    let kept = kept(client, printer, run, known.is_some()).await?;
+    printer.result(&kept, |paint| match kept.is_empty() {
+        true => none_kept(run, known.as_ref()),
+        false => cli_views::artifacts(&kept, paint),
+    })?;
+    match known {
+        Some(known) if printer.json => check_complete(&known),
+        Some(known) if !known.unsent.is_empty() => {
+            printer.note(&cli_views::unsent(&known));
+            Ok(exit::DONE)
+        }
+        _ => Ok(exit::DONE),
+    }
+}
+
+/// The platform's run with this id, or the one that a nested run belongs to. `None` for runs tracked elsewhere, whose
+/// files no node has yet to send.
+async fn of_platform(client: &Client, run: &str) -> Result<Option<RunView>, Failure> {
+    let id = run.split('.').next().filter(|id| id.starts_with("run-"));
+    let Some(id) = id else {
+        return Ok(None);
+    };
+    match client.get(&format!("/v1/runs/{id}")).await {
+        Ok(known) => Ok(Some(known)),
+        Err(failure) if failure.exit == exit::NOT_FOUND => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The files that a run has kept. A run that recorded nothing is unknown to tracking and has none.
+async fn kept(
+    client: &Client,
+    printer: &Printer,
+    run: &str,
+    is_known: bool,
+) -> Result<Vec<ArtifactView>, Failure> {
+    match client
+        .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
+        .await
+    {
+        Ok(tracked) => {
+            cli_views::held_outputs(&tracked, amounts::now_us())
+                .iter()
+                .for_each(|text| printer.note(text));
+            Ok(tracked.artifacts)
+        }
+        Err(failure) if is_known && failure.exit == exit::NOT_FOUND => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn none_kept(run: &str, known: Option<&RunView>) -> String {
+    match known {
+        Some(known) if known.ended_us.is_none() => format!("{run} has kept no files until now\n"),
+        _ => format!("{run} kept no files\n"),
+    }
+}
+
+/// Waits until the nodes of an ended run have sent all that it recorded, or are lost.
+async fn all_sent(
+    client: &Client,
+    printer: &Printer,
+    run: Option<RunView>,
+) -> Result<Option<RunView>, Failure> {
+    match run {
+        Some(run) if run.unsent.iter().any(|one| !one.is_lost) => {
+            printer.note(&format!("{}: waiting for them", cli_views::unsent(&run)));
+            let patient = client.with_patience(attach::RECONNECT);
+            let sent = attach::watch(&patient, &run.id, true, |_| {}).await?;
+            Ok(Some(sent))
+        }
+        run => Ok(run),
+    }
+}
+
+/// Fails if a node still has files to send, so that a script does not take the list for complete.
+fn check_complete(run: &RunView) -> Outcome {
+    if run.unsent.is_empty() {
+        return Ok(exit::DONE);
+    }
+    Err(Failure::unavailable(cli_views::unsent(run))
+        .hint("what has come is complete in itself; ask again later"))
+}
+
+async fn download(
+    client: &Client,
+    printer: &Printer,
+    run: &str,
+    path: Option<&str>,
+    to: Option<PathBuf>,
+) -> Outcome {
+    let known = of_platform(client, run).await?;
+    let known = all_sent(client, printer, known).await?;
+    let kept = kept(client, printer, run, known.is_some()).await?;
+    let wanted = chosen(&kept, run, path)?;
+    if wanted.is_empty() {
+        printer.result(&wanted, |_| none_kept(run, known.as_ref()))?;
+        return known.as_ref().map_or(Ok(exit::DONE), check_complete);
+    }
+    let is_beside_code = to.is_none();
+    let folder = to.unwrap_or_else(|| PathBuf::from(run));
+    std::fs::create_dir_all(&folder).map_err(on_path("create", &folder))?;
+    let root =
+        Dir::open_ambient_dir(&folder, ambient_authority()).map_err(on_path("open", &folder))?;
+    if is_beside_code {
+        keep_here(&root).map_err(on_path("write into", &folder))?;
+    }
+    let bar = printer.byte_bar(wanted.iter().map(|file| file.size_bytes).sum(), "fetching");
+    for file in &wanted {
+        fetch(client, &root, file, |bytes| bar.inc(bytes)).await?;
+    }
+    bar.finish_and_clear();
+    printer.result(&wanted, |_| {
+        wanted
+            .iter()
+            .map(|file| format!("{}\n", folder.join(&file.path).display()))
+            .collect()
+    })?;
+    let size: u64 = wanted.iter().map(|file| file.size_bytes).sum();
+    let files = match wanted.len() {
+        1 => "1 file".to_owned(),
+        count => format!("{count} files"),
+    };
+    printer.note(&format!("{files}, {}", amounts::bytes(size)));
+    if let Some(known) = known {
+        if known.ended_us.is_none() {
+            printer.note(&format!("{} still runs: more may follow", known.id));
+        }
+        return check_complete(&known);
+    }
+    Ok(exit::DONE)
+}
+
+/// Adds an ignore file, so that the next `platform run` does not upload the downloaded files.
+fn keep_here(fetched: &Dir) -> std::io::Result<()> {
+    match fetched.exists(pack::OWN_RULES) {
+        true => Ok(()),
+        false => fetched.write(pack::OWN_RULES, "*\n"),
+    }
+}
+
+fn chosen<'a>(
+    files: &'a [ArtifactView],
+    run: &str,
+    path: Option<&str>,
+) -> Result<Vec<&'a ArtifactView>, Failure> {
+    let Some(path) = path else {
+        return Ok(files.iter().collect());
+    };
+    let asked = path.trim_end_matches('/');
+    let beneath = format!("{asked}/");
+    let found: Vec<&ArtifactView> = files
+        .iter()
+        .filter(|file| file.path == asked || file.path.starts_with(&beneath))
+        .collect();
+    if found.is_empty() {
+        let known: Vec<&str> = files
+            .iter()
+            .take(10)
+            .map(|file| file.path.as_str())
+            .collect();
+        return Err(Failure::not_found(format!("{run} kept no file `{path}`"))
+            .allowed(if known.is_empty() {
+                "it kept none".to_owned()
+            } else {
+                known.join(", ")
+            })
+            .hint(format!("platform artifacts list {run}")));
+    }
+    Ok(found)
+}
+
+/// Downloads a file below a folder, and verifies it.
+pub async fn fetch(
+    client: &Client,
+    root: &Dir,
+    file: &ArtifactView,
+    progress: impl Fn(u64),
+) -> Result<(), Failure> {
+    let path = Path::new(&file.path);
+    let writing =
+        |error: std::io::Error| Failure::error(format!("cannot write {}: {error}", file.path));
+    if let Some(parent) = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+    {
+        root.create_dir_all(parent).map_err(writing)?;
+    }
+    let name = path
+        .file_name()
+        .ok_or_else(|| Failure::error(format!("`{}` is not a name of a file", file.path)))?;
+    // Not the name itself, which may be as long as the file system allows.
+    let partial = path.with_file_name(format!(
+        ".{}.partial",
+        hex::encode(Sha256::digest(name.as_encoded_bytes()))
+    ));
+    let mut output = root
+        .open_with(
+            &partial,
+            OpenOptions::new().write(true).create(true).truncate(true),
+        )
+        .map_err(writing)?;
+    let mut body = client.stream(&format!("/v1/blobs/{}", file.sha256)).await?;
+    let mut digest = Sha256::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            Failure::unavailable(format!("{} broke off: {}", file.path, why_silent(&error)))
+                .hint("ask again; what is whole stays")
+        })?;
+        if let Ok(chunk) = frame.into_data() {
+            digest.update(&chunk);
+            output.write_all(&chunk).map_err(writing)?;
+            progress(chunk.len() as u64);
+        }
+    }
+    if hex::encode(digest.finalize()) != file.sha256 {
+        let _ = root.remove_file(&partial);
+        return Err(Failure::error(format!(
+            "{} arrived with other bytes than were stored",
+            file.path
+        ))
+        .hint("ask again"));
+    }
+    root.rename(&partial, root, path).map_err(writing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(path: &str) -> ArtifactView {
+        ArtifactView {
+            path: path.to_owned(),
+            sha256: String::new(),
+            size_bytes: 1,
+        }
+    }
+
+    #[test]
+    fn what_was_fetched_into_a_project_is_not_sent_with_its_next_run() {
+        let project = tempfile::tempdir().unwrap();
+        let fetched = project.path().join("run-1");
+        std::fs::create_dir(&fetched).unwrap();
+        std::fs::write(fetched.join("model.bin"), "weights").unwrap();
+        keep_here(&Dir::open_ambient_dir(&fetched, ambient_authority()).unwrap()).unwrap();
+        let sent = pack::list(project.path(), 1 << 20).unwrap();
+        assert_eq!(sent.files(), 0, "{sent:?}");
+    }
+
+    #[test]
+    fn a_file_or_a_folder_is_chosen_by_its_path() {
+        let files = [
+            file("plots/loss.png"),
+            file("plots/a/b.png"),
+            file("plotsy.txt"),
+        ];
+        let names = |path| {
+            chosen(&files, "run-1", path)
+                .map(|found| found.iter().map(|f| f.path.clone()).collect::<Vec<_>>())
+        };
+        assert_eq!(
+            names(Some("plots/")).unwrap(),
+            ["plots/loss.png", "plots/a/b.png"]
+        );
+        assert_eq!(names(Some("plotsy.txt")).unwrap(), ["plotsy.txt"]);
+        assert_eq!(names(None).unwrap().len(), 3);
+        insta::assert_snapshot!(names(Some("plot")).unwrap_err());
+    }
+}

@@ -1,0 +1,109 @@
+//! `platform runs cancel`.
+
+use clap::Args;
+use cli_client::{Client, is_array, parse, run_path};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{ArrayView, CancelRequest, RunList, RunView};
+use serde::Serialize;
+
+/// `platform runs cancel`.
+#[derive(Debug, Args)]
+pub struct Cancel {
+    /// Runs and arrays
+    #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
+    pub runs: Vec<String>,
+    /// Why, for the audit
+    #[arg(long, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// Do not ask
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Say what would be stopped, stop nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// What was told to stop.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Stopped {
+    Run(Box<RunView>),
+    Array(Box<ArrayView>),
+}
+
+/// Stops runs. Stopping a run that has ended is no error, so that the command can be repeated.
+pub async fn run(client: &Client, printer: &Printer, args: Cancel) -> Outcome {
+    if args.dry_run {
+        return preview(client, printer, &args.runs).await;
+    }
+    let runs = &args.runs;
+    let arrays = runs.iter().any(|run| is_array(run));
+    if (arrays || runs.len() > 1) && !args.yes {
+        let question = if arrays {
+            format!("stop every run of {}?", runs.join(" "))
+        } else {
+            format!("stop {} runs: {}?", runs.len(), runs.join(" "))
+        };
+        printer.confirm(&question)?;
+    }
+    let request = CancelRequest {
+        reason: args.reason,
+    };
+    let mut code = exit::DONE;
+    for run in runs {
+        match stop(client, run, &request).await {
+            Ok(stopped) if printer.json => printer.event(&stopped)?,
+            Ok(Stopped::Run(view)) => {
+                printer.text(&format!("{} {}", view.id, printer.out.state(&view.state)));
+            }
+            Ok(Stopped::Array(view)) => {
+                printer.text(&format!("{} {}", view.id, cli_views::array_progress(&view)));
+            }
+            // The others are still to be stopped.
+            Err(failure) => {
+                printer.failure(&failure);
+                code = code.max(failure.exit);
+            }
+        }
+    }
+    Ok(code)
+}
+
+async fn stop(client: &Client, run: &str, request: &CancelRequest) -> Result<Stopped, Failure> {
+    let path = format!("{}/cancel", run_path(run));
+    Ok(if is_array(run) {
+        Stopped::Array(client.change(Method::POST, &path, request).await?)
+    } else {
+        Stopped::Run(client.change(Method::POST, &path, request).await?)
+    })
+}
+
+/// Prints which of these would be stopped.
+async fn preview(client: &Client, printer: &Printer, runs: &[String]) -> Outcome {
+    let mut list = RunList {
+        runs: Vec::new(),
+        arrays: Vec::new(),
+        next: None,
+        notice: None,
+    };
+    for run in runs {
+        if is_array(run) {
+            list.arrays.push(client.get(&run_path(run)).await?);
+        } else {
+            list.runs.push(client.get(&run_path(run)).await?);
+        }
+    }
+    list.runs.retain(|run| run.ended_us.is_none());
+    list.arrays.retain(|array| array.ended_us.is_none());
+    let nothing = list.runs.is_empty() && list.arrays.is_empty();
+    printer.result(&list, |paint| match nothing {
+        true => "none of them runs\n".to_owned(),
+        false => format!(
+            "would be stopped\n{}",
+            cli_views::runs(&list, amounts::now_us(), paint)
+        ),
+    })?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,70 @@
+//! `platform runs download-code`.
+
+use super::artifacts;
+use cap_std::ambient_authority;
+use cap_std::fs::Dir;
+use clap::Args;
+use cli_client::{Client, parse};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use platform_proto::http::{ArtifactView, RunView};
+use std::fs;
+use std::path::PathBuf;
+
+/// `platform runs download-code`.
+#[derive(Debug, Args)]
+pub struct DownloadCode {
+    /// Run: run-17, or 17
+    #[arg(value_name = "RUN", value_parser = parse::run_id)]
+    run: String,
+    /// A new or empty folder [default: RUN-code]
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+}
+
+/// Unpacks the run's package as its node did.
+pub async fn run(
+    client: &Client,
+    printer: &Printer,
+    DownloadCode { run, to }: DownloadCode,
+) -> Outcome {
+    let view: RunView = client.get(&format!("/v1/runs/{run}")).await?;
+    let sha256 = view
+        .spec
+        .source_sha256
+        .ok_or_else(|| Failure::not_found(format!("{run} was submitted without code")))?;
+    let folder = to.unwrap_or_else(|| format!("{run}-code").into());
+    fs::create_dir_all(&folder).map_err(on_path("create", &folder))?;
+    if fs::read_dir(&folder)
+        .map_err(on_path("open", &folder))?
+        .next()
+        .is_some()
+    {
+        return Err(Failure::usage(format!("{} is not empty", folder.display()))
+            .hint("name another folder with --to DIR"));
+    }
+    let root =
+        Dir::open_ambient_dir(&folder, ambient_authority()).map_err(on_path("open", &folder))?;
+    let archive = ArtifactView {
+        path: "code.tar.zst".to_owned(),
+        sha256,
+        size_bytes: 0,
+    };
+    let bar = printer.bar(0, "downloading {bytes}");
+    artifacts::fetch(client, &root, &archive, |bytes| bar.inc(bytes)).await?;
+    bar.finish_and_clear();
+    let content = root.open(&archive.path).map_err(on_path("read", &folder))?;
+    root.remove_file(&archive.path)
+        .map_err(on_path("write into", &folder))?;
+    agent::package::unpack_from(
+        content,
+        &folder,
+        agent::package::LIMIT_BYTES,
+        agent::package::LIMIT_ENTRIES,
+    )
+    .map_err(|error| Failure::error(error.to_string()))?;
+    let shown = folder.display().to_string();
+    let result = serde_json::json!({"run": run, "folder": shown, "sha256": archive.sha256, "git": view.spec.launch.git});
+    printer.result(&result, |_| shown.clone())?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,341 @@
+//! `platform exec` and `platform port-forward`: into a live run, with the caller's own rights.
+
+use bytes::Bytes;
+use clap::Args;
+use cli_client::{Client, parse};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, terminal};
+use http_body_util::{BodyDataStream, BodyExt};
+use hyper::body::Incoming;
+use platform_proto::agent::inward::Part as In;
+use platform_proto::agent::outward::Part as Out;
+use platform_proto::agent::{Inward, MemberKey, Outward, VisitRequest};
+use platform_proto::frames::{Messages, encode};
+use platform_proto::http::RunView;
+use serde::Serialize;
+use std::io::{IsTerminal, Read, Write};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+/// Pieces on their way; past it whoever writes them waits.
+const IN_FLIGHT: usize = 16;
+const PIECE_BYTES: usize = 16 * 1024;
+/// The node's agent gives a sign of life every ten seconds.
+const HEARD_WITHIN: Duration = Duration::from_secs(60);
+/// Bash where the run's machine has it.
+const SHELL: [&str; 3] = [
+    "sh",
+    "-c",
+    "command -v bash >/dev/null && exec bash; exec sh",
+];
+
+const EXEC_EXAMPLES: &str = "\
+Examples:
+  # a shell, where the run is
+  platform exec run-17
+
+  # one command; exits with its exit code
+  platform exec run-17 -- nvidia-smi
+
+  platform exec run-17 -- cat results/loss.csv > loss.csv
+
+What it starts ends with it, and is in the audit.";
+
+/// `platform exec`.
+#[derive(Debug, Args)]
+#[command(after_help = EXEC_EXAMPLES)]
+pub struct Exec {
+    /// Run: run-17, or 17
+    #[arg(value_name = "RUN", value_parser = parse::run_id)]
+    pub run: String,
+    /// Which member of the gang
+    #[arg(long, value_name = "RANK", default_value_t = 0)]
+    pub member: u32,
+    /// What to start [default: a shell]
+    #[arg(value_name = "COMMAND", last = true)]
+    pub command: Vec<String>,
+}
+
+/// `platform exec`: exits with the exit code of what was started.
+pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
+    let Exec {
+        run,
+        member,
+        command,
+    } = args;
+    let run = &run;
+    check_runs(client, run).await?;
+    let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+    let request = VisitRequest {
+        key: Some(of(member)),
+        command: if command.is_empty() {
+            SHELL.map(str::to_owned).to_vec()
+        } else {
+            command
+        },
+        terminal: has_terminal.then(terminal::own),
+        ..VisitRequest::default()
+    };
+    let (sending, mut answer) = open(client, run, &request).await?;
+    let _raw = has_terminal.then(terminal::Changed::raw).transpose()?;
+    let keyboard = sending.clone();
+    // Reading a terminal cannot be given up, so it has a thread that ends with the process.
+    std::thread::spawn(move || read_input(&keyboard));
+    let mut resized = signal(SignalKind::window_change())
+        .map_err(|error| Failure::error(format!("cannot hear of the terminal's size: {error}")))?;
+    let code = loop {
+        let piece = tokio::select! {
+            piece = hear(&mut answer) => piece?,
+            Some(()) = resized.recv(), if has_terminal => {
+                let _ = sending.send(inward(In::Terminal(terminal::own()))).await;
+                continue;
+            }
+        };
+        let Some(piece) = piece else {
+            return Err(broken("it ended without an exit code"));
+        };
+        match piece.part {
+            Some(Out::Output(bytes)) => printer.bytes(&bytes),
+            Some(Out::Errors(bytes)) => {
+                let mut errors = std::io::stderr().lock();
+                let _ = errors.write_all(&bytes).and_then(|()| errors.flush());
+            }
+            Some(Out::ExitCode(code)) => break code,
+            Some(Out::Refusal(why)) => return Err(Failure::error(why)),
+            None => {}
+        }
+    };
+    Ok(u8::try_from(code).unwrap_or(exit::ERROR))
+}
+
+/// Runs a command in a run, and returns its standard output if it succeeds.
+pub async fn output_of(
+    client: &Client,
+    run: &str,
+    member: u32,
+    command: &[&str],
+) -> Result<Vec<u8>, Failure> {
+    let command = command.iter().map(|word| (*word).to_owned()).collect();
+    let request = VisitRequest {
+        key: Some(of(member)),
+        command,
+        ..VisitRequest::default()
+    };
+    let (_input, mut response) = open(client, run, &request).await?;
+    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    while let Some(piece) = hear(&mut response).await? {
+        match piece.part {
+            Some(Out::Output(bytes)) => output.extend(bytes),
+            Some(Out::Errors(bytes)) => errors.extend(bytes),
+            Some(Out::ExitCode(0)) => return Ok(output),
+            Some(Out::ExitCode(code)) => {
+                return Err(Failure::error(format!(
+                    "exit code {code}: {}",
+                    String::from_utf8_lossy(&errors).trim()
+                )));
+            }
+            Some(Out::Refusal(why)) => return Err(Failure::error(why)),
+            None => {}
+        }
+    }
+    Err(broken("it ended without an exit code"))
+}
+
+/// Sends what comes in here until it ends, or nobody takes it.
+fn read_input(sending: &mpsc::Sender<Bytes>) {
+    let mut input = std::io::stdin().lock();
+    let mut piece = vec![0; PIECE_BYTES];
+    loop {
+        let part = match input.read(&mut piece) {
+            Ok(0) | Err(_) => In::End(true),
+            Ok(length) => In::Input(piece[..length].to_vec()),
+        };
+        let is_last = matches!(part, In::End(_));
+        if sending.blocking_send(inward(part)).is_err() || is_last {
+            return;
+        }
+    }
+}
+
+const PORT_FORWARD_EXAMPLES: &str = "\
+Examples:
+  # then open http://127.0.0.1:8888
+  platform port-forward run-17 8888
+
+  # where 6006 is taken here
+  platform port-forward run-17 6006 --local 7000";
+
+/// `platform port-forward`.
+#[derive(Debug, Args)]
+#[command(after_help = PORT_FORWARD_EXAMPLES)]
+pub struct PortForward {
+    /// Run: run-17, or 17
+    #[arg(value_name = "RUN", value_parser = parse::run_id)]
+    pub run: String,
+    /// Port that the run listens on
+    #[arg(value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub port: u16,
+    /// Port here [default: the same]
+    #[arg(long, value_name = "PORT")]
+    pub local: Option<u16>,
+    /// Which member of the gang
+    #[arg(long, value_name = "RANK", default_value_t = 0)]
+    pub member: u32,
+}
+
+/// Where a port of a run is reached from here.
+#[derive(Debug, Serialize)]
+struct Forwarded<'a> {
+    run: &'a str,
+    port: u16,
+    address: String,
+}
+
+/// `platform port-forward`: until Ctrl-C.
+pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward) -> Outcome {
+    let (run, port) = (&args.run, args.port);
+    let local = args.local.unwrap_or(port);
+    check_runs(client, run).await?;
+    let listener = TcpListener::bind(("127.0.0.1", local)).await;
+    let listener = listener.map_err(|error| {
+        Failure::error(format!("cannot listen on port {local} here: {error}"))
+            .hint(format!("platform port-forward {run} {port} --local PORT"))
+    })?;
+    let address = listener
+        .local_addr()
+        .map_err(|error| Failure::error(error.to_string()))?;
+    let forwarded = Forwarded {
+        run,
+        port,
+        address: format!("http://{address}"),
+    };
+    if printer.json {
+        printer.event(&forwarded)?;
+    } else {
+        printer.text(&format!(
+            "{} leads to port {port} of {run}",
+            forwarded.address
+        ));
+        printer.note("Ctrl-C ends it; the run goes on");
+    }
+    let request = VisitRequest {
+        key: Some(of(args.member)),
+        port: port.into(),
+        ..VisitRequest::default()
+    };
+    let (failures, mut failed) = mpsc::channel(1);
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = tokio::signal::ctrl_c() => return Ok(exit::DONE),
+            Some(failure) = failed.recv() => {
+                // It may not listen yet; but one that has ended never will again.
+                check_runs(client, run).await?;
+                printer.failure(&failure);
+                continue;
+            }
+        };
+        let Ok((stream, _)) = accepted else {
+            continue;
+        };
+        let (client, run, request) = (client.clone(), run.to_owned(), request.clone());
+        let failures = failures.clone();
+        tokio::spawn(async move {
+            if let Err(failure) = connect(&client, &run, &request, stream).await {
+                let _ = failures.try_send(failure);
+            }
+        });
+    }
+}
+
+/// Carries one connection until either end closes it.
+async fn connect(
+    client: &Client,
+    run: &str,
+    request: &VisitRequest,
+    stream: TcpStream,
+) -> Result<(), Failure> {
+    let (sending, mut answer) = open(client, run, request).await?;
+    let (mut reader, mut writer) = stream.into_split();
+    let reading = async {
+        let mut piece = vec![0; PIECE_BYTES];
+        while let Ok(length @ 1..) = reader.read(&mut piece).await {
+            let part = In::Input(piece[..length].to_vec());
+            if sending.send(inward(part)).await.is_err() {
+                break;
+            }
+        }
+        let _ = sending.send(inward(In::End(true))).await;
+        // What is still to come is awaited, though nothing more is asked.
+        std::future::pending::<()>().await;
+    };
+    let writing = async {
+        while let Some(piece) = hear(&mut answer).await? {
+            match piece.part {
+                Some(Out::Output(bytes)) if writer.write_all(&bytes).await.is_err() => break,
+                Some(Out::Refusal(why)) => return Err(Failure::error(why)),
+                _ => {}
+            }
+        }
+        Ok(())
+    };
+    tokio::select! {
+        () = reading => Ok(()),
+        written = writing => written,
+    }
+}
+
+type Answer = Messages<BodyDataStream<Incoming>>;
+
+async fn open(
+    client: &Client,
+    run: &str,
+    request: &VisitRequest,
+) -> Result<(mpsc::Sender<Bytes>, Answer), Failure> {
+    let (sending, queue) = mpsc::channel(IN_FLIGHT);
+    // An empty queue takes it.
+    let _ = sending.try_send(encode(request));
+    let answer = client
+        .duplex(&format!("/v1/runs/{run}/enter"), queue)
+        .await?;
+    Ok((sending, Messages::of(answer.into_data_stream())))
+}
+
+/// What comes next; `None` at the end.
+async fn hear(answer: &mut Answer) -> Result<Option<Outward>, Failure> {
+    match tokio::time::timeout(HEARD_WITHIN, answer.next()).await {
+        Ok(piece) => piece.map_err(broken),
+        Err(_) => Err(broken("nothing was heard of it for a minute")),
+    }
+}
+
+fn inward(part: In) -> Bytes {
+    encode(&Inward { part: Some(part) })
+}
+
+/// The platform knows which attempt runs.
+fn of(member: u32) -> MemberKey {
+    MemberKey {
+        member,
+        ..MemberKey::default()
+    }
+}
+
+fn broken(why: impl std::fmt::Display) -> Failure {
+    Failure::unavailable(format!("the connection to the run broke off: {why}"))
+}
+
+/// The run, if it is running.
+pub async fn check_runs(client: &Client, run: &str) -> Result<RunView, Failure> {
+    let view: RunView = client.get(&format!("/v1/runs/{run}")).await?;
+    if view.state == "running" {
+        return Ok(view);
+    }
+    Err(
+        Failure::error(format!("{run} does not run: it is {}", view.state))
+            .hint(format!("platform runs show {run}")),
+    )
+}

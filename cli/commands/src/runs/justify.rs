@@ -1,0 +1,41 @@
+//! `platform runs justify`.
+
+use clap::Args;
+use cli_client::{Client, parse, run_path};
+use cli_output::Printer;
+use cli_output::failure::{Outcome, exit};
+use http::Method;
+use platform_proto::http::{JustifyRequest, RunView};
+
+/// `platform runs justify`.
+#[derive(Debug, Args)]
+pub struct Justify {
+    /// Run: run-17, or 17
+    #[arg(value_name = "RUN", value_parser = parse::run_id)]
+    pub run: String,
+    /// Why, for its owner, the tenant and the audit
+    #[arg(long, value_name = "TEXT")]
+    pub reason: String,
+    /// For how long from now [default: as long as the policy lets one]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub for_ms: Option<u64>,
+    /// Say until when it would hold, change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// Says why the GPUs of a run may idle, which keeps the run from being stopped for that.
+pub async fn run(client: &Client, printer: &Printer, args: Justify) -> Outcome {
+    let request = JustifyRequest {
+        reason: args.reason,
+        for_ms: args.for_ms,
+        dry_run: args.dry_run,
+    };
+    let path = format!("{}/justify", run_path(&args.run));
+    let view: RunView = client.change(Method::POST, &path, &request).await?;
+    printer.result(&view, |_| cli_views::justified(&view))?;
+    if args.dry_run {
+        printer.note("nothing was changed");
+    }
+    Ok(exit::DONE)
+}

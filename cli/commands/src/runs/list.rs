@@ -1,0 +1,208 @@
+//! `platform runs list` and `platform runs compare`.
+
+use super::show::{Known, known};
+use clap::Args;
+use cli_client::{Client, is_array, parse, with_query};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use platform_proto::http::{FromBooks, RunList, TrackedList, TrackedRun};
+
+/// Runs that are compared side by side. More of them are rows.
+const MOST_COLUMNS: usize = 4;
+/// Largest page of the API.
+const LARGEST_PAGE: u32 = 1_000;
+
+/// `platform runs list` with a filter or an order.
+async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcome {
+    let query = [
+        ("where", args.filter.clone()),
+        ("sort", args.sort.clone()),
+        ("array", args.array),
+        ("details", Some("true".to_owned())),
+        ("limit", Some(args.limit.to_string())),
+        ("before", args.before),
+    ];
+    let list: FromBooks<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
+    let asked = cli_views::fields_in(&[args.sort.as_deref(), args.filter.as_deref()]);
+    printer.report(&list, |paint| {
+        cli_views::found(&list.report.runs, &asked, amounts::now_us(), paint)
+    })?;
+    if list.report.next.is_some() {
+        printer.note(&format!(
+            "there are more; see them with --limit {}",
+            args.limit.saturating_mul(5).min(LARGEST_PAGE)
+        ));
+    }
+    Ok(exit::DONE)
+}
+
+/// `platform runs compare`.
+pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Outcome {
+    let (arrays, runs): (Vec<&String>, Vec<&String>) = runs.iter().partition(|run| is_array(run));
+    if arrays.is_empty() && runs.len() <= MOST_COLUMNS {
+        let compared = futures::future::try_join_all(
+            runs.into_iter()
+                .map(|run| with_records(client, printer, run)),
+        )
+        .await?;
+        printer.result(&compared, |paint| {
+            let columns = compared
+                .iter()
+                .map(|known| (known.run.clone(), known.tracked.clone()));
+            cli_views::comparison(&columns.collect::<Vec<_>>(), amounts::now_us(), paint)
+        })?;
+        return Ok(exit::DONE);
+    }
+    let mut found: Vec<TrackedRun> = Vec::new();
+    for array in &arrays {
+        found.extend(all_of(client, array).await?.into_iter().rev());
+    }
+    let singles = runs
+        .into_iter()
+        .map(|run| with_records(client, printer, run));
+    let singles = futures::future::try_join_all(singles).await?;
+    found.extend(singles.into_iter().filter_map(|known| known.tracked));
+    printer.result(&found, |paint| {
+        cli_views::found(&found, &[], amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+/// Every tracked run of an array, newest first. An array can be larger than a page.
+async fn all_of(client: &Client, array: &str) -> Result<Vec<TrackedRun>, Failure> {
+    let (mut runs, mut after) = (Vec::new(), None);
+    loop {
+        let query = [
+            ("array", Some(array.to_owned())),
+            ("details", Some("true".to_owned())),
+            ("limit", Some(LARGEST_PAGE.to_string())),
+            ("after", after),
+        ];
+        let list: FromBooks<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
+        runs.extend(list.report.runs);
+        after = list.report.next;
+        if after.is_none() {
+            return Ok(runs);
+        }
+    }
+}
+
+/// [`known`] does not wait for a slow database, but a comparison without one run's results would mislead.
+async fn with_records(client: &Client, printer: &Printer, run: &str) -> Result<Known, Failure> {
+    let mut found = known(client, run).await?;
+    if found.tracked.is_none() {
+        match client
+            .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
+            .await
+        {
+            Ok(tracked) => found.tracked = Some(tracked),
+            Err(failure) if failure.exit == exit::NOT_FOUND => {
+                printer.note(&format!("{run} has recorded no parameters or metrics"));
+            }
+            Err(_) => printer.note(&format!(
+                "the parameters and metrics of {run} cannot be read now"
+            )),
+        }
+    }
+    Ok(found)
+}
+
+/// `platform runs list`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  platform runs list --where \"metrics.val_loss < 0.3 and tags.team = 'nlp'\" \\
+      --sort metrics.val_loss
+
+  # the best of a sweep first
+  platform runs list --array array-17 --sort \"metrics.accuracy desc\"
+
+Fields are metrics.NAME, params.NAME, tags.NAME, name, status, user, start_time. Texts stand in quotes.")]
+pub struct List {
+    /// Only these states: queued, running, failed, …
+    #[arg(long, value_name = "STATE", value_parser = RUN_STATES)]
+    pub state: Option<String>,
+    /// Only this user's
+    #[arg(long, value_name = "USER")]
+    pub user: Option<String>,
+    /// Only this tenant's
+    #[arg(long, value_name = "TENANT")]
+    pub tenant: Option<String>,
+    /// Only with this tag, of its submission or set by its script
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::tag)]
+    pub tag: Option<(String, String)>,
+    /// The runs of this array, which is one line otherwise
+    #[arg(long, value_name = "ARRAY", value_parser = parse::array_id)]
+    pub array: Option<String>,
+    /// How many
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub limit: u32,
+    /// Only older than this run; the page before ends by naming it
+    #[arg(long, value_name = "RUN")]
+    pub before: Option<String>,
+    /// Only runs that have recorded this, with their metrics as columns
+    #[arg(long = "where", value_name = "FILTER", conflicts_with_all = ["state", "user", "tenant", "tag", "tracked"])]
+    pub filter: Option<String>,
+    /// Sort by what runs have recorded: metrics.val_loss, or "metrics.accuracy desc"
+    #[arg(long, value_name = "FIELDS", conflicts_with_all = ["state", "user", "tenant", "tag", "tracked"])]
+    pub sort: Option<String>,
+    /// What the SDK tracked, notebooks and laptops included
+    #[arg(long, conflicts_with_all = ["state", "user", "tenant", "tag", "array"])]
+    pub tracked: bool,
+}
+
+/// States that `runs list --state` takes.
+const RUN_STATES: [&str; 9] = [
+    "held",
+    "queued",
+    "assigned",
+    "preparing",
+    "running",
+    "stopping",
+    "succeeded",
+    "failed",
+    "cancelled",
+];
+
+/// `platform runs list`.
+pub async fn list(client: &Client, printer: &Printer, args: List) -> Outcome {
+    if args.filter.is_some() || args.sort.is_some() {
+        return list_matching(client, printer, args).await;
+    }
+    if args.tracked {
+        return list_tracked(client, printer, args.limit, args.before).await;
+    }
+    let query = [
+        ("state", args.state),
+        ("user", args.user),
+        ("tenant", args.tenant),
+        ("tag", args.tag.map(|(key, value)| format!("{key}={value}"))),
+        ("collapse", args.array.is_none().then(|| "true".to_owned())),
+        ("array", args.array),
+        ("limit", Some(args.limit.to_string())),
+        ("before", args.before),
+    ];
+    let list: RunList = client.get(&with_query("/v1/runs", &query)).await?;
+    printer.result(&list, |paint| {
+        cli_views::runs(&list, amounts::now_us(), paint)
+    })?;
+    if let Some(notice) = &list.notice {
+        printer.note(notice);
+    }
+    crate::support::alerts::mention(client, printer).await;
+    Ok(exit::DONE)
+}
+
+async fn list_tracked(
+    client: &Client,
+    printer: &Printer,
+    limit: u32,
+    before: Option<String>,
+) -> Outcome {
+    let query = [("limit", Some(limit.to_string())), ("before", before)];
+    let list: FromBooks<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
+    printer.report(&list, |paint| {
+        cli_views::tracked_list(&list.report, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}

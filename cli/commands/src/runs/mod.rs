@@ -1,0 +1,128 @@
+//! `platform runs`.
+
+pub mod artifacts;
+pub mod attach;
+pub mod cancel;
+pub mod decisions;
+mod download_code;
+pub mod exec;
+mod justify;
+pub mod list;
+pub mod logs;
+mod plot;
+pub mod rerun;
+mod share;
+mod show;
+mod stacks;
+pub mod submit;
+mod wait;
+
+pub use list::compare;
+
+use cancel::Cancel;
+use clap::Subcommand;
+use cli_client::{Client, is_array, parse};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome};
+use download_code::DownloadCode;
+use justify::Justify;
+use list::{List, list};
+use logs::Logs;
+use plot::Plot;
+use show::{explain, show};
+
+/// `platform runs`.
+#[derive(Debug, Subcommand)]
+pub enum Runs {
+    /// List running, queued and finished runs, newest first
+    List(List),
+    /// Show a run's plan, devices, metrics, artifacts and cost
+    Show {
+        /// Run or array: run-17, or 17, array-17
+        #[arg(value_name = "RUN", value_parser = parse::run_or_array)]
+        run: String,
+    },
+    /// Print or follow the log of a run
+    Logs(Logs),
+    /// Follow a run's state, metrics and log; Ctrl-C detaches
+    Attach {
+        /// Run: run-17, or 17
+        #[arg(value_name = "RUN", value_parser = parse::run_id)]
+        run: String,
+        /// Which member's log
+        #[arg(long, value_name = "RANK", default_value_t = 0)]
+        member: u32,
+    },
+    /// Cancel runs; more than one needs --yes or a confirmation
+    Cancel(Cancel),
+    /// Give a reason for idle GPUs, so that the run is not stopped
+    Justify(Justify),
+    /// Explain why a run is waiting and what would start it
+    Explain {
+        /// Run: run-17, or 17
+        #[arg(value_name = "RUN", value_parser = parse::run_id)]
+        run: String,
+    },
+    /// Print the Python stack of every rank of a running run
+    Stacks {
+        /// Run: run-17, or 17
+        #[arg(value_name = "RUN", value_parser = parse::run_id)]
+        run: String,
+    },
+    /// Download the code that a run was submitted with
+    DownloadCode(DownloadCode),
+    /// List the scheduling decisions about a run
+    Decisions {
+        /// Run: run-17, or 17
+        #[arg(value_name = "RUN", value_parser = parse::run_id)]
+        run: String,
+    },
+    /// Compare the parameters, metrics and cost of runs
+    Compare {
+        /// Runs, at least two, or an array
+        #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
+        runs: Vec<String>,
+    },
+    /// Plot the metrics of runs in the terminal
+    Plot(Plot),
+    /// Let your tenant read runs that you tracked outside the platform
+    Share(share::Selection),
+    /// Make runs that you tracked outside the platform private
+    Unshare(share::Selection),
+    /// Wait for runs to end; exit with the first non-zero exit code
+    Wait {
+        /// Runs and arrays
+        #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
+        runs: Vec<String>,
+        /// Give up after so long, with exit code 6
+        #[arg(long = "timeout", value_name = "TIME", value_parser = parse::duration_ms)]
+        timeout_ms: Option<u64>,
+    },
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Runs) -> Outcome {
+    match verb {
+        Runs::List(args) => list(client, printer, args).await,
+        Runs::Show { run } => show(client, printer, &run).await,
+        Runs::Logs(args) => logs::run(client, printer, args).await,
+        Runs::Attach { run, member } => logs::attach(client, printer, run, member).await,
+        Runs::Cancel(args) => cancel::run(client, printer, args).await,
+        Runs::Justify(args) => justify::run(client, printer, args).await,
+        Runs::Explain { run } => explain(client, printer, &run).await,
+        Runs::Stacks { run } => stacks::run(client, printer, &run).await,
+        Runs::DownloadCode(args) => download_code::run(client, printer, args).await,
+        Runs::Decisions { run } => decisions::of_run(client, printer, &run).await,
+        Runs::Compare { runs } => match runs.as_slice() {
+            [one] if !is_array(one) => {
+                Err(Failure::usage(format!("{one} alone cannot be compared"))
+                    .allowed("two runs or more, or an array"))
+            }
+            runs => compare(client, printer, runs).await,
+        },
+        Runs::Share(args) => share::run(client, printer, args, false).await,
+        Runs::Unshare(args) => share::run(client, printer, args, true).await,
+        Runs::Plot(args) => plot::run(client, printer, args).await,
+        Runs::Wait { runs, timeout_ms } => wait::wait(client, printer, &runs, timeout_ms).await,
+    }
+}

@@ -1,0 +1,229 @@
+//! `platform rerun`: submits a run's stored code again, with the package versions that it resolved.
+
+use super::submit;
+use super::submit::args::RunArgs;
+use super::submit::command::Resolved;
+use clap::Args;
+use cli_client::{Client, parse};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use cli_project::launcher;
+use cli_views::plan as plan_output;
+use http::Method;
+use platform_proto::http::{RunSpec, RunView, SubmitRequest, SubmitResponse, TrackedRun};
+use serde_json::{Value, json};
+use std::path::Path;
+
+const EXAMPLES: &str = "\
+Examples:
+  platform rerun run-17
+
+  # with more GPUs, and with further arguments for the script
+  platform rerun run-17 --gpus 4 -- --epochs 20
+
+  # continue from its checkpoint
+  platform rerun run-17 --resume-from run-17
+
+Flags that are not given keep the values of the original run.";
+
+/// `platform rerun`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, mut_args = for_rerun)]
+pub struct Rerun {
+    /// Run to repeat: run-17, or 17
+    #[arg(value_name = "RUN", value_parser = parse::run_id)]
+    run: String,
+    #[command(flatten)]
+    flags: RunArgs,
+}
+
+fn for_rerun(arg: clap::Arg) -> clap::Arg {
+    let is_of_code = matches!(
+        arg.get_help_heading(),
+        Some("Folder" | "Many at once" | "Pipeline")
+    );
+    match arg.get_id().as_str() {
+        "command" => arg
+            .trailing_var_arg(false)
+            .last(true)
+            .value_name("ARGS")
+            .help("Arguments to append to the command"),
+        "dev" | "requirements" | "no_requirements" => arg.hide(true),
+        _ => arg.hide(is_of_code),
+    }
+}
+
+/// Plans, submits and follows the repeated run.
+pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: Rerun) -> Outcome {
+    let changes_code = flags.dev
+        || flags.requirements.is_some()
+        || flags.no_requirements
+        || flags.folder != Path::new(".")
+        || flags.array.is_some()
+        || flags.sweep.is_some()
+        || flags.pipeline.fresh
+        || !flags.pipeline.arguments.is_empty();
+    if changes_code {
+        return Err(Failure::usage(
+            "rerun takes no flags for folders, requirements, arrays, sweeps, pipelines or --dev",
+        )
+        .hint(format!(
+            "get the code with `platform runs download-code {id}`, then use `platform run`"
+        )));
+    }
+    let original: RunView = client.get(&format!("/v1/runs/{id}")).await?;
+    let (dry_run, detach) = (flags.dry_run, flags.detach);
+    let mut spec = repeated(original, flags)?;
+    let warning = pin_packages(client, &id, &mut spec).await?;
+    let mut request = SubmitRequest {
+        spec,
+        dry_run: true,
+        array: None,
+        sweep: None,
+        outlook: dry_run,
+    };
+    let mut plan: SubmitResponse = client.change(Method::POST, "/v1/runs", &request).await?;
+    plan.warnings.extend(warning);
+    if dry_run {
+        printer.result(&plan, |paint| {
+            plan_output::dry_run(&plan, None, amounts::now_us(), paint)
+        })?;
+        printer.note("nothing was submitted");
+        return Ok(exit::DONE);
+    }
+    printer.note(&plan_output::plan(&plan, None, printer.err));
+    request.dry_run = false;
+    let submitted = client.change(Method::POST, "/v1/runs", &request).await?;
+    match detach {
+        true => submit::leave(printer, &submitted),
+        false => submit::watch(client, printer, submitted, None).await,
+    }
+}
+
+/// Adds the recorded versions as constraints. Returns a warning about what cannot be pinned.
+async fn pin_packages(
+    client: &Client,
+    id: &str,
+    spec: &mut RunSpec,
+) -> Result<Option<String>, Failure> {
+    if spec.requirements_path.is_some() && spec.launch.constraints.is_empty() {
+        spec.launch.constraints = match client
+            .get::<TrackedRun>(&format!("/v1/tracking/{id}"))
+            .await
+        {
+            Ok(tracked) => tracked.provenance.unwrap_or_default().pins,
+            Err(failure) if failure.exit == exit::NOT_FOUND => Vec::new(),
+            Err(failure) => return Err(failure),
+        };
+    }
+    Ok(match (&spec.requirements_path, &spec.image) {
+        (Some(_), _) if spec.launch.constraints.is_empty() => Some(format!(
+            "{id} recorded no package versions, so its requirements are resolved again"
+        )),
+        (_, Some(image)) if !image.contains("@sha256:") => Some(format!(
+            "the tag {image} may name another image than it did for {id}"
+        )),
+        (None, None) => Some(format!(
+            "{id} has no requirements, so it gets the packages that its node has now"
+        )),
+        _ => None,
+    })
+}
+
+/// The original's spec, with the flags that were given.
+fn repeated(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
+    let (id, mut spec) = (original.id, original.spec);
+    let module = spec
+        .command
+        .get(2)
+        .and_then(|name| name.strip_prefix("engineersofai_platform."));
+    if module.is_some_and(|name| name.starts_with("server") || name.starts_with("pipelines.")) {
+        return Err(Failure::usage(format!(
+            "{id} is part of a deployment or a pipeline, and cannot run on its own"
+        ))
+        .hint("repeat the pipeline's own run, or deploy again"));
+    }
+    let is_given = |name: &String| flags.environment.iter().any(|(given, _)| given == name);
+    if let Some(name) = original
+        .hidden_environment
+        .iter()
+        .find(|name| !is_given(name))
+    {
+        return Err(
+            Failure::usage(format!("the value of {name} in {id} is hidden from you"))
+                .hint(format!("add --env {name}=VALUE")),
+        );
+    }
+    if let Some(element) = original.element {
+        let sweep = (!element.parameters.is_empty())
+            .then(|| ("SWEEP", json!(element.parameters).to_string()));
+        let array = [
+            ("ARRAY_ID", element.array),
+            ("ARRAY_INDEX", element.index.to_string()),
+            ("ARRAY_SIZE", element.size.to_string()),
+        ];
+        spec.launch.array_variables.extend(
+            array
+                .into_iter()
+                .chain(sweep)
+                .map(|(name, value)| (format!("PLATFORM_{name}"), value)),
+        );
+    }
+    spec.after.clear();
+    spec.command.extend_from_slice(&flags.command);
+    if let Some(name) = &flags.launcher {
+        spec.command = launcher::wrap(name, &spec.command)?;
+    }
+    // Flags that replace several fields, or may set one to its default.
+    if flags.gpus.is_some() || flags.gpu_share_milli.is_some() {
+        (spec.gpus, spec.gpu_share_milli) = (None, None);
+    }
+    if flags.gpus == Some(0) {
+        (spec.gpu_memory_mib, spec.gpu_model) = (None, None);
+    }
+    if flags.priority.is_some() {
+        (spec.priority, spec.priority_class) = (0, None);
+    }
+    if flags.pool.is_some() {
+        spec.fallback_pools.clear();
+    }
+    spec.nodes = flags.nodes.unwrap_or(spec.nodes);
+    spec.retries = flags.retries.unwrap_or(spec.retries);
+    // All others are found by comparison, so that a new flag of `platform run` works here too.
+    let of = |flags: RunArgs| {
+        json!(flags.spec(
+            Path::new(""),
+            &Resolved {
+                command: Vec::new(),
+                script: None
+            },
+            None
+        ))
+    };
+    let mut merged = json!(spec);
+    overlay(&mut merged, of(flags), &of(RunArgs::default()));
+    serde_json::from_value(merged)
+        .map_err(|error| Failure::error(format!("cannot apply the flags to {id}: {error}")))
+}
+
+/// Sets the fields in which `given` differs from `default`. Lists, tags and variables are added to.
+fn overlay(target: &mut Value, given: Value, default: &Value) {
+    let Value::Object(fields) = given else { return };
+    for (key, value) in fields
+        .into_iter()
+        .filter(|(key, value)| default[key] != *value)
+    {
+        match (&mut target[&key], value) {
+            (old, new @ Value::Object(_))
+                if ["launch", "tags", "environment"].contains(&key.as_str()) =>
+            {
+                overlay(old, new, &default[&key])
+            }
+            (Value::Array(old), Value::Array(new)) => {
+                old.retain(|item| !new.contains(item));
+                old.extend(new);
+            }
+            (old, new) => *old = new,
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! `platform runs show` and `platform runs explain`.
+
+use cli_client::{Client, is_array, run_path};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use platform_proto::http::{ArrayView, Explanation, RunView, TrackedRun};
+use serde::Serialize;
+
+/// A run as the scheduler knows it and as tracking does; either may be missing, not both.
+#[derive(Debug, Serialize)]
+pub(crate) struct Known {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) run: Option<RunView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tracked: Option<TrackedRun>,
+}
+
+pub(crate) async fn known(client: &Client, run: &str) -> Result<Known, Failure> {
+    // A short timeout for tracking, so that runs are shown while its database is down.
+    let hurried = client.with_patience(std::time::Duration::from_millis(300));
+    let (view_path, tracked_path) = (format!("/v1/runs/{run}"), format!("/v1/tracking/{run}"));
+    let (view, tracked) = futures::join!(
+        client.get::<RunView>(&view_path),
+        hurried.get::<TrackedRun>(&tracked_path)
+    );
+    match (view, tracked) {
+        (Ok(view), tracked) => Ok(Known {
+            run: Some(view),
+            tracked: tracked.ok(),
+        }),
+        // Nested runs and runs tracked elsewhere are unknown to the scheduler.
+        (Err(failure), tracked) if matches!(failure.exit, exit::NOT_FOUND | exit::USAGE) => {
+            let tracked = match tracked {
+                Ok(tracked) => tracked,
+                // Tracking is the only source for it, so ask again with the usual timeout.
+                Err(_) => client.get(&tracked_path).await.map_err(|_| failure)?,
+            };
+            Ok(Known {
+                run: None,
+                tracked: Some(tracked),
+            })
+        }
+        (Err(failure), _) => Err(failure),
+    }
+}
+
+pub(crate) async fn show(client: &Client, printer: &Printer, run: &str) -> Outcome {
+    if is_array(run) {
+        let array: ArrayView = client.get(&run_path(run)).await?;
+        printer.result(&array, |paint| cli_views::array(&array, paint))?;
+        return Ok(exit::DONE);
+    }
+    let known = known(client, run).await?;
+    printer.result(&known, |paint| {
+        cli_views::run(
+            known.run.as_ref(),
+            known.tracked.as_ref(),
+            amounts::now_us(),
+            paint,
+        )
+    })?;
+    Ok(exit::DONE)
+}
+
+pub(crate) async fn explain(client: &Client, printer: &Printer, run: &str) -> Outcome {
+    let explanation: Explanation = client.get(&format!("/v1/runs/{run}/explain")).await?;
+    printer.result(&explanation, |paint| {
+        cli_views::explanation(&explanation, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,113 @@
+//! Whom a run is charged to, where the policy wants that and neither flags nor `platform.toml` say it.
+
+use cli_client::Client;
+use cli_output::Printer;
+use coordinator_core::pipelines::PIPELINE_TAG;
+use platform_proto::http::{PolicyView, RunSpec, Whoami};
+use std::collections::BTreeMap;
+use std::path::Path;
+use tokio::process::Command;
+
+/// The tag whose value is the caller's tenant where nobody says more.
+const TEAM: &str = "team";
+
+/// Prints the tags that a script gives to `training_run`, or to the decorator of the pipeline that is named, as far as they are written out.
+const READ_TAGS: &str = r#"
+import ast, json, sys
+
+tags = {}
+with open(sys.argv[1], "rb") as script:
+    tree = ast.parse(script.read())
+calls, function = ast.walk(tree), "training_run"
+if len(sys.argv) > 2:
+    named = [one for one in tree.body if getattr(one, "name", "") == sys.argv[2]]
+    calls, function = [call for one in named for call in one.decorator_list], "pipeline"
+for call in calls:
+    if isinstance(call, ast.Call) and ast.unparse(call.func).split(".")[-1] == function:
+        for said in call.keywords:
+            if said.arg == "tags" and isinstance(said.value, ast.Dict):
+                for key, value in zip(said.value.keys, said.value.values):
+                    if isinstance(key, ast.Constant) and isinstance(value, ast.Constant):
+                        tags.setdefault(str(key.value), str(value.value))
+print(json.dumps(tags))
+"#;
+
+/// Adds the missing cost tags that the script or the caller's tenant tells, and says so. Whether there were any.
+pub async fn complete(
+    client: &Client,
+    printer: &Printer,
+    script: Option<&Path>,
+    spec: &mut RunSpec,
+) -> bool {
+    let (Ok(policy), Ok(whoami)) = (
+        client.get::<PolicyView>("/v1/policy").await,
+        client.get::<Whoami>("/v1/whoami").await,
+    ) else {
+        return false;
+    };
+    let said = match script {
+        Some(script) => said_in(script, None).await.unwrap_or_default(),
+        None => BTreeMap::new(),
+    };
+    let tenant = spec.tenant.clone().unwrap_or(whoami.tenant);
+    let before = spec.tags.len();
+    for (key, rule) in policy.required_tags {
+        if spec.tags.contains_key(&key) {
+            continue;
+        }
+        let may_be_tenant = rule.allowed.is_empty() || rule.allowed.contains(&tenant);
+        let (value, source) = match said.get(&key) {
+            Some(value) => (value.clone(), "as the script says"),
+            None if key == TEAM && may_be_tenant => (tenant.clone(), "your tenant"),
+            None => continue,
+        };
+        printer.note(&format!(
+            "charged to {key}={value}, {source}; to another with --tag {key}=VALUE"
+        ));
+        spec.tags.insert(key, value);
+    }
+    spec.tags.len() > before
+}
+
+/// Gives the run of a pipeline the tags of its decorator and its name, unless it has others for their keys.
+pub async fn of_pipeline(script: Option<&Path>, spec: &mut RunSpec) {
+    let (Some(script), Some(name)) = (script, &spec.launch.pipeline) else {
+        return;
+    };
+    let said = said_in(script, Some(name)).await.unwrap_or_default();
+    for (key, value) in said
+        .into_iter()
+        .chain([(PIPELINE_TAG.to_owned(), name.clone())])
+    {
+        spec.tags.entry(key).or_insert(value);
+    }
+}
+
+/// Nothing where there is no Python, or the script is none.
+async fn said_in(script: &Path, pipeline: Option<&str>) -> Option<BTreeMap<String, String>> {
+    let mut python = Command::new("python3");
+    let read = python
+        .args(["-I", "-c", READ_TAGS])
+        .arg(script)
+        .args(pipeline)
+        .output();
+    serde_json::from_slice(&read.await.ok()?.stdout).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn tags_are_read_where_they_are_written_out() {
+        let folder = tempfile::tempdir().unwrap();
+        let script = folder.path().join("train.py");
+        let text = "import engineersofai_platform as platform\n\
+                    with platform.training_run(name='a', tags={'team': 'growth', 'project': PROJECT, **more}):\n    pass\n";
+        std::fs::write(&script, text).unwrap();
+        let said = said_in(&script, None).await.unwrap();
+        assert_eq!(said, [("team".to_owned(), "growth".to_owned())].into());
+        std::fs::write(&script, "no Python at all").unwrap();
+        assert_eq!(said_in(&script, None).await, None);
+    }
+}

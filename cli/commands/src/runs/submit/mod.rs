@@ -1,0 +1,248 @@
+//! `platform run`: from a folder and a command to a run that is watched to its end.
+
+mod advice;
+pub mod args;
+pub mod command;
+mod cost_tags;
+mod misplaced_flags;
+mod pipeline;
+pub mod prepare;
+pub mod project_file;
+mod storage_args;
+mod sweep;
+
+use super::attach::{self, Follow, array};
+use args::RunArgs;
+use cli_client::{Client, Global, Payload};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use cli_project::pack::{self, Listing, Package};
+use cli_views::plan as plan_output;
+use cost_tags::{complete, of_pipeline};
+use http::Method;
+use platform_proto::http::{SubmitRequest, SubmitResponse};
+use prepare::Prepared;
+use std::sync::Arc;
+
+/// `platform run` without `--dev`.
+pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
+    // What is wrong with the folder is said before a server is looked for.
+    let prepared = prepare::prepare(args, is_separated())?;
+    let (client, dry_run) = (&global.client()?, prepared.args.dry_run);
+    let code = submit(client, printer, prepared).await?;
+    if !dry_run && code != exit::DETACHED {
+        crate::support::calendar::announce(client, printer).await;
+    }
+    Ok(code)
+}
+
+/// Whether the command line has a `--`. The parser leaves no trace of it.
+pub fn is_separated() -> bool {
+    std::env::args_os().any(|word| word == "--")
+}
+
+/// A packed folder, and a request that the platform would admit.
+pub struct Planned {
+    /// The request, as a dry run.
+    pub request: SubmitRequest,
+    /// The answer to it.
+    pub plan: SubmitResponse,
+    /// The folder.
+    pub package: Package,
+    /// Its size, and whether the platform has it.
+    pub upload: plan_output::Upload,
+    listing: Listing,
+}
+
+/// Packs the folder, completes the cost tags, and asks for the plan.
+pub async fn plan_with_package(
+    client: &Client,
+    printer: &Printer,
+    prepared: Prepared,
+) -> Result<Planned, Failure> {
+    let Prepared {
+        args,
+        mut spec,
+        script,
+        listing,
+        misplaced,
+    } = prepared;
+    let sweep = args
+        .sweep
+        .as_ref()
+        .map(|sweep| sweep::request(sweep, fresh_seed()?))
+        .transpose()?;
+    let (sweep, seed) = sweep.map_or((None, None), |(request, seed)| (Some(request), seed));
+    let (listing, package) = pack_off_thread(listing).await?;
+    spec.source_sha256 = Some(package.sha256.clone());
+    of_pipeline(script.as_deref(), &mut spec).await;
+    let stored = client.has_blob(&package.sha256).await?;
+    let upload = plan_output::Upload {
+        files: listing.files(),
+        folder_bytes: listing.folder_bytes,
+        packed_bytes: package.packed_bytes,
+        stored,
+    };
+    if let Some(seed) = seed {
+        printer.note(&format!("drawn with --seed {seed}"));
+    }
+    let mut request = SubmitRequest {
+        spec,
+        dry_run: true,
+        array: args.array,
+        sweep,
+        outlook: args.dry_run,
+    };
+    let mut planned = plan(client, &request, stored).await;
+    // A coordinator of an earlier release rejects the field.
+    if planned
+        .as_ref()
+        .is_err_and(|failure| failure.body.message.contains("unknown field"))
+        && request.spec.launch.git.take().is_some()
+    {
+        planned = plan(client, &request, stored).await;
+    }
+    let is_refused = |refused: &Failure| refused.exit == exit::REFUSED;
+    if planned.as_ref().is_err_and(is_refused)
+        && complete(client, printer, script.as_deref(), &mut request.spec).await
+    {
+        planned = plan(client, &request, stored).await;
+    }
+    let mut plan = planned.map_err(|refused| misplaced.explain(refused))?;
+    plan.warnings.extend(misplaced.warning());
+    plan.warnings.extend(listing.warnings.clone());
+    let code = advice::Code::of(&args.folder, &plan.spec.command);
+    plan.warnings.extend(advice::unused_gpus(&plan.spec, &code));
+    plan.warnings
+        .extend(advice::unsaved_work(&plan.spec, &code).filter(|_| args.dry_run));
+    Ok(Planned {
+        request,
+        plan,
+        package,
+        upload,
+        listing,
+    })
+}
+
+/// Plans, uploads what is missing, submits, and watches.
+async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outcome {
+    let (dry_run, detach) = (prepared.args.dry_run, prepared.args.detach);
+    let Planned {
+        mut request,
+        plan,
+        package,
+        upload,
+        listing,
+    } = plan_with_package(client, printer, prepared).await?;
+    if dry_run {
+        printer.result(&plan, |paint| {
+            plan_output::dry_run(&plan, Some(&upload), amounts::now_us(), paint)
+        })?;
+        printer.note("nothing was submitted");
+        return Ok(exit::DONE);
+    }
+    printer.note(&plan_output::plan(&plan, Some(&upload), printer.err));
+    if !upload.stored {
+        send(client, printer, package).await?;
+    }
+    request.dry_run = false;
+    let submitted: SubmitResponse = client.change(Method::POST, "/v1/runs", &request).await?;
+    if detach {
+        return leave(printer, &submitted);
+    }
+    watch(client, printer, submitted, Some(listing)).await
+}
+
+/// The id of the run or array that the platform took.
+fn id(submitted: &SubmitResponse) -> Result<&str, Failure> {
+    let array = submitted.array.as_ref().map(|array| array.id.as_str());
+    let run = submitted.run.as_ref().map(|run| run.id.as_str());
+    array.or(run).ok_or_else(|| {
+        Failure::error("the platform took the run but did not name it").hint("platform ps")
+    })
+}
+
+/// Names what was submitted, and how to come back to it.
+pub fn leave(printer: &Printer, submitted: &SubmitResponse) -> Outcome {
+    let id = id(submitted)?;
+    printer.result(submitted, |_| id.to_owned())?;
+    printer.note(&match submitted.array {
+        Some(_) => format!("see them with: platform runs list --array {id}"),
+        None => format!("come back with: platform logs -f {id}"),
+    });
+    Ok(exit::DONE)
+}
+
+/// Watches what was submitted to its end.
+pub async fn watch(
+    client: &Client,
+    printer: &Printer,
+    submitted: SubmitResponse,
+    sent: Option<Listing>,
+) -> Outcome {
+    let id = id(&submitted)?;
+    if printer.json {
+        printer.event(&submitted)?;
+    }
+    printer.note(&format!("{} submitted", printer.err.bold(id)));
+    let run = match (&submitted.array, submitted.run.clone()) {
+        (None, Some(run)) => run,
+        _ => return array::attach(client, printer, id).await,
+    };
+    let follow = Follow {
+        attempt: None,
+        member: 0,
+        raw: false,
+        summary: true,
+        attaches: false,
+        sent: sent.map(Arc::new),
+    };
+    attach::attach(client, printer, run, follow).await
+}
+
+/// What a drawn sweep begins with when nothing was said.
+fn fresh_seed() -> Result<u64, Failure> {
+    // Short enough to be typed again.
+    getrandom::u32()
+        .map(u64::from)
+        .map_err(|error| Failure::error(format!("the system gives no random numbers: {error}")))
+}
+
+/// Compression is work for a thread of its own: the connection is not kept waiting by it.
+async fn pack_off_thread(listing: Listing) -> Result<(Listing, Package), Failure> {
+    tokio::task::spawn_blocking(move || pack::pack(&listing).map(|package| (listing, package)))
+        .await
+        .map_err(|error| Failure::error(format!("packing stopped: {error}")))?
+}
+
+async fn plan(
+    client: &Client,
+    request: &SubmitRequest,
+    stored: bool,
+) -> Result<SubmitResponse, Failure> {
+    // A package that is not stored yet cannot be named to the server, and is not worth sending before
+    // the plan is known to stand.
+    let mut asked = request.clone();
+    if !stored {
+        asked.spec.source_sha256 = None;
+        asked.spec.requirements_path = None;
+    }
+    let mut plan: SubmitResponse = client.change(Method::POST, "/v1/runs", &asked).await?;
+    plan.spec.source_sha256 = request.spec.source_sha256.clone();
+    plan.spec.requirements_path = request.spec.requirements_path.clone();
+    Ok(plan)
+}
+
+/// Uploads a packed folder.
+pub async fn send(client: &Client, printer: &Printer, package: Package) -> Result<(), Failure> {
+    let bar = printer.byte_bar(package.packed_bytes, "sending the folder");
+    let moving = bar.clone();
+    let payload = Payload::File {
+        file: Arc::new(package.file),
+        size_bytes: package.packed_bytes,
+        progress: Arc::new(move |sent| moving.set_position(sent)),
+    };
+    let sent = client.put_blob(&package.sha256, payload).await;
+    bar.finish_and_clear();
+    sent
+}

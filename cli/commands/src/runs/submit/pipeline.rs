@@ -1,0 +1,185 @@
+//! Scripts that are pipelines: which one a script has, and the command that runs it.
+
+use clap::Args;
+use cli_client::parse;
+use cli_output::failure::{Failure, read_text};
+use std::path::Path;
+
+const HEADING: &str = "Pipeline";
+/// The program of a pipeline's own run.
+const RUNNER: [&str; 3] = ["python", "-m", "engineersofai_platform.pipelines"];
+
+/// Flags for a script that is a pipeline, and what is found out about it.
+#[derive(Debug, Clone, Default, Args)]
+pub struct PipelineArgs {
+    /// Argument of the pipeline's function, as JSON or as text; repeatable
+    #[arg(long = "param", value_name = "NAME=VALUE", value_parser = parse::key_value, help_heading = HEADING)]
+    pub arguments: Vec<(String, String)>,
+    /// Run every step, also those that are in the cache
+    #[arg(long, help_heading = HEADING)]
+    pub fresh: bool,
+    /// Whether anything but a pipeline is refused.
+    #[arg(skip)]
+    pub is_required: bool,
+    /// Name of the pipeline. Absent: the script is none.
+    #[arg(skip)]
+    pub function: Option<String>,
+    /// Whether the user has named it. Then the script's own call of a pipeline is left out.
+    #[arg(skip)]
+    pub is_named: bool,
+}
+
+impl PipelineArgs {
+    /// Takes the name from a command that begins with `FILE.py:NAME`.
+    pub fn take_name(&mut self, command: &mut [String]) {
+        let Some(first) = command.first_mut() else {
+            return;
+        };
+        if let Some((file, name)) = first
+            .rsplit_once(':')
+            .filter(|(file, _)| file.ends_with(".py"))
+        {
+            (self.function, self.is_named) = (Some(name.to_owned()), true);
+            *first = file.to_owned();
+        }
+    }
+
+    /// Looks for the pipeline in the script that `command` runs.
+    pub fn find(&mut self, folder: &Path, command: &[String]) -> Result<(), Failure> {
+        if self.is_named {
+            return Ok(());
+        }
+        let script = script_of(command);
+        let text = script.and_then(|script| read_text(&folder.join(script)).ok());
+        let what = script
+            .or(command.first().map(String::as_str))
+            .unwrap_or_default();
+        match declared_in(text.as_deref().unwrap_or_default()).as_slice() {
+            [] if self.is_required || self.fresh || !self.arguments.is_empty() => {
+                Err(Failure::usage(format!("{what} has no function with @platform.pipeline"))
+                    .hint("name one that the script imports as FILE.py:NAME; run other scripts with: platform run"))
+            }
+            [] => Ok(()),
+            [name] => {
+                self.function = Some((*name).to_owned());
+                Ok(())
+            }
+            names => Err(Failure::usage(format!("{what} has {} pipelines", names.len()))
+                .allowed(names.join(", "))
+                .hint(format!("name one: {what}:{}", names[0]))),
+        }
+    }
+
+    /// The command for the script's own: the same, unless the script is a pipeline.
+    pub fn command(&self, of_script: &[String]) -> Vec<String> {
+        let Some(name) = &self.function else {
+            return of_script.to_vec();
+        };
+        let mut command = RUNNER.map(str::to_owned).to_vec();
+        command.extend(self.is_named.then(|| format!("--name={name}")));
+        command.extend(self.fresh.then(|| "--fresh".to_owned()));
+        command.extend(
+            self.arguments
+                .iter()
+                .map(|(name, value)| format!("--param={name}={value}")),
+        );
+        command.extend(of_script.iter().skip(1).cloned());
+        command
+    }
+}
+
+/// The script of `python SCRIPT.py ARGUMENTS`.
+fn script_of(command: &[String]) -> Option<&str> {
+    match command {
+        [python, script, ..] if python.starts_with("python") && script.ends_with(".py") => {
+            Some(script)
+        }
+        _ => None,
+    }
+}
+
+/// The functions at the top level of a script that are pipelines.
+fn declared_in(text: &str) -> Vec<&str> {
+    let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let mut names = Vec::new();
+    let mut is_decorated = false;
+    for line in text.lines() {
+        if let Some(decorator) = line.strip_prefix('@') {
+            let path = decorator
+                .split(|letter| !is_letter(letter) && letter != '.')
+                .next()
+                .unwrap_or_default();
+            // Other libraries have decorators of this name, too.
+            is_decorated |= match path.rsplit_once('.') {
+                Some((module, name)) => name == "pipeline" && is_imported(text, module),
+                None => path == "pipeline" && is_imported(text, path),
+            };
+        } else if let Some(rest) = line.strip_prefix("def ")
+            && std::mem::take(&mut is_decorated)
+        {
+            names.extend(rest.trim_start().split(|letter| !is_letter(letter)).next());
+        }
+    }
+    names
+}
+
+/// Whether a name comes from the platform's package.
+fn is_imported(text: &str, name: &str) -> bool {
+    text.match_indices("engineersofai_platform").any(|(at, _)| {
+        let rest = &text[at..];
+        let line = rest.lines().next().unwrap_or_default();
+        let statement = match line.contains('(') {
+            true => rest.split(')').next().unwrap_or_default(),
+            false => line,
+        };
+        let mut words =
+            statement.split(|letter: char| !letter.is_alphanumeric() && !"_*".contains(letter));
+        words.any(|word| word == name || word == "*")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pipelines_are_found_by_the_decorator_of_this_package_alone() {
+        let ours = "import engineersofai_platform as platform\r\n";
+        for (imports, functions, found) in [
+            (ours, "@platform.pipeline\r\ndef a():\r\n", vec!["a"]),
+            (
+                ours,
+                "@platform.pipeline(\n    tags={},\n)\n@other\ndef a(x):\ndef b():\n",
+                vec!["a"],
+            ),
+            (
+                ours,
+                "@platform.step\ndef a():\n@platform.pipeline()\ndef é_1():\n@platform.pipeline\ndef c():\n",
+                vec!["é_1", "c"],
+            ),
+            (
+                ours,
+                "# @platform.pipeline\ndef a():\n@dsl.pipeline\ndef b():\n@pipeline\ndef c():\n",
+                vec![],
+            ),
+            (
+                "from engineersofai_platform import (\n    pipeline,\n    step,\n)\n",
+                "@pipeline\ndef a():\n",
+                vec!["a"],
+            ),
+            (
+                "import engineersofai_platform\n",
+                "@engineersofai_platform.pipeline\ndef a():\n",
+                vec!["a"],
+            ),
+            (
+                "from zenml import pipeline\n",
+                "@pipeline\ndef a():\n",
+                vec![],
+            ),
+        ] {
+            let text = format!("{imports}{functions}");
+            assert_eq!(declared_in(&text), found, "{text}");
+        }
+    }
+}

@@ -1,0 +1,307 @@
+//! `platform.toml`: defaults of `platform run` for one folder. The keys are the long flags with
+//! underscores; an unknown key is refused with the one that was meant, never ignored.
+
+use super::args::RunArgs;
+use super::storage_args::relative_path;
+use cli_client::parse::{self, priorities};
+use cli_output::failure::{Failure, read_text};
+use cli_project::launcher;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// Name of the file.
+pub const FILE: &str = "platform.toml";
+
+const KEYS: [&str; 32] = [
+    "name",
+    "gpus",
+    "gpu_fraction",
+    "gpu_memory",
+    "gpu_model",
+    "nodes",
+    "cpus",
+    "memory",
+    "pool",
+    "model",
+    "priority",
+    "preemptible",
+    "spread",
+    "on_disconnect",
+    "time_limit",
+    "retries",
+    "start_within",
+    "warn_before",
+    "image",
+    "shm_size",
+    "requirements",
+    "launcher",
+    "checkpoint_dir",
+    "checkpoint_every",
+    "keep_checkpoints",
+    "allow_restart",
+    "stall_timeout",
+    "keep",
+    "no_keep",
+    "secrets",
+    "tags",
+    "env",
+];
+
+/// Fills in what the flags leave open from the file of a folder, if there is one.
+pub fn complete(args: RunArgs, folder: &Path) -> Result<RunArgs, Failure> {
+    let path = folder.join(FILE);
+    match path.exists() {
+        true => parse(&read_text(&path)?, args),
+        false => Ok(args),
+    }
+}
+
+/// The same with the text of the file. Flags win; tags, environment and secrets of both count.
+fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
+    let table: toml::Table = toml::from_str(text).map_err(|error| {
+        Failure::usage(format!(
+            "{FILE} is not TOML: {}",
+            error.to_string().trim_end()
+        ))
+    })?;
+    // Whole GPUs and a part of one are one choice.
+    let has_gpus = args.gpus.is_some() || args.gpu_share_milli.is_some();
+    for (key, value) in &table {
+        let read = Key { key, value };
+        match key.as_str() {
+            "name" => fill(&mut args.name, read.text()?),
+            "gpus" => {
+                let gpus = read.whole(0, i64::from(u32::MAX))? as u32;
+                args.gpus = args.gpus.or((!has_gpus).then_some(gpus));
+            }
+            "gpu_fraction" => {
+                let share = read.written(parse::gpu_fraction_milli)?;
+                args.gpu_share_milli = args.gpu_share_milli.or((!has_gpus).then_some(share));
+            }
+            "gpu_memory" => fill(&mut args.gpu_memory_mib, read.written(parse::size_mib)?),
+            "gpu_model" => fill(&mut args.gpu_model, read.text()?),
+            "nodes" => fill(&mut args.nodes, read.whole(1, i64::from(u32::MAX))? as u32),
+            "cpus" => fill(&mut args.cpu_milli, read.written(parse::cpus_milli)?),
+            "memory" => fill(&mut args.memory_mib, read.written(parse::size_mib)?),
+            "pool" => fill(&mut args.pool, read.written(parse::pools)?),
+            "model" => fill(&mut args.model, read.text()?),
+            "priority" => fill(&mut args.priority, read.written(priorities::priority)?),
+            "preemptible" => args.preemptible = Some(read.yes_or_no()?),
+            "spread" => args.spread |= read.yes_or_no()?,
+            "on_disconnect" => {
+                fill(&mut args.on_disconnect, read.written(parse::on_disconnect)?);
+            }
+            "time_limit" => fill(&mut args.time_limit_ms, read.written(parse::duration_ms)?),
+            "retries" => fill(&mut args.retries, read.whole(0, 100)? as u32),
+            "start_within" => {
+                fill(&mut args.start_within_ms, read.written(parse::duration_ms)?);
+            }
+            "warn_before" => fill(&mut args.warn_before, read.written(parse::warning)?),
+            "image" => fill(&mut args.image, read.text()?),
+            "shm_size" => fill(&mut args.shm_size_mib, read.written(parse::size_mib)?),
+            "requirements" => fill(&mut args.requirements, read.text()?),
+            "launcher" => fill(&mut args.launcher, read.written(launcher::name)?),
+            "checkpoint_dir" => fill(
+                &mut args.saving.checkpoint_dir,
+                read.written(relative_path)?,
+            ),
+            "checkpoint_every" => fill(
+                &mut args.saving.checkpoint_every_ms,
+                read.written(parse::duration_ms)?,
+            ),
+            "keep_checkpoints" => fill(
+                &mut args.saving.keep_checkpoints,
+                read.whole(1, 100)? as u32,
+            ),
+            "allow_restart" => args.saving.allow_restart |= read.yes_or_no()?,
+            "stall_timeout" => fill(
+                &mut args.saving.stall_timeout_ms,
+                read.written(parse::duration_ms)?,
+            ),
+            "keep" => {
+                for path in read.list("outputs")? {
+                    args.saving
+                        .keep
+                        .push(relative_path(&path).map_err(|failure| read.refused(failure))?);
+                }
+            }
+            "no_keep" => args.saving.no_keep |= read.yes_or_no()?,
+            // What stands behind counts, so the flags do.
+            "secrets" => drop(args.secrets.splice(0..0, read.list("HF_TOKEN")?)),
+            "tags" => drop(args.tags.splice(0..0, read.strings()?)),
+            "env" => {
+                let environment = read.strings()?;
+                for name in environment.keys() {
+                    parse::environment_name(name).map_err(|failure| read.refused(failure))?;
+                }
+                args.environment.splice(0..0, environment);
+            }
+            unknown => {
+                let failure = Failure::usage(format!("{FILE} has no key `{unknown}`"))
+                    .allowed(KEYS.join(", "));
+                return Err(match parse::nearest(unknown, KEYS) {
+                    Some(meant) => failure.hint(format!("did you mean `{meant}`?")),
+                    None => failure.hint("see `platform run --help`"),
+                });
+            }
+        }
+    }
+    if table.contains_key("gpus") && table.contains_key("gpu_fraction") {
+        return Err(
+            Failure::usage(format!("{FILE} has both `gpus` and `gpu_fraction`"))
+                .hint("keep one of them"),
+        );
+    }
+    Ok(args)
+}
+
+fn fill<T>(flag: &mut Option<T>, value: T) {
+    flag.get_or_insert(value);
+}
+
+struct Key<'a> {
+    key: &'a str,
+    value: &'a toml::Value,
+}
+
+impl Key<'_> {
+    fn refused(&self, failure: Failure) -> Failure {
+        let mut failure = failure;
+        failure.body.message = format!("`{}` in {FILE}: {}", self.key, failure.body.message);
+        failure
+    }
+
+    fn wrong(&self, allowed: &str) -> Failure {
+        Failure::usage(format!("`{}` in {FILE} is {}", self.key, self.value)).allowed(allowed)
+    }
+
+    fn text(&self) -> Result<String, Failure> {
+        match self.value.as_str() {
+            Some(text) if !text.is_empty() => Ok(text.to_owned()),
+            _ => Err(self.wrong("a text that is not empty")),
+        }
+    }
+
+    fn whole(&self, least: i64, most: i64) -> Result<i64, Failure> {
+        match self.value.as_integer() {
+            Some(number) if (least..=most).contains(&number) => Ok(number),
+            _ => Err(self.wrong(&format!("a whole number, {least} to {most}"))),
+        }
+    }
+
+    fn yes_or_no(&self) -> Result<bool, Failure> {
+        self.value
+            .as_bool()
+            .ok_or_else(|| self.wrong("true or false"))
+    }
+
+    /// A value written as on the command line; a bare number is read as its text.
+    fn written<T>(&self, parse: impl Fn(&str) -> Result<T, Failure>) -> Result<T, Failure> {
+        let text = match self.value {
+            toml::Value::String(text) => text.clone(),
+            toml::Value::Integer(number) => number.to_string(),
+            toml::Value::Float(number) => number.to_string(),
+            _ => return Err(self.wrong("a value as on the command line")),
+        };
+        parse(&text).map_err(|failure| self.refused(failure))
+    }
+
+    fn list(&self, example: &str) -> Result<Vec<String>, Failure> {
+        let texts = self.value.as_array().and_then(|texts| {
+            let texts = texts.iter().map(|text| text.as_str().map(str::to_owned));
+            texts.collect::<Option<Vec<String>>>()
+        });
+        texts.ok_or_else(|| self.wrong(&format!("a list of texts, as in [{example:?}]")))
+    }
+
+    fn strings(&self) -> Result<BTreeMap<String, String>, Failure> {
+        let table = self
+            .value
+            .as_table()
+            .ok_or_else(|| self.wrong("a table of texts"))?;
+        table
+            .iter()
+            .map(|(name, value)| match value {
+                toml::Value::String(text) => Ok((name.clone(), text.clone())),
+                toml::Value::Integer(_) | toml::Value::Float(_) | toml::Value::Boolean(_) => {
+                    Ok((name.clone(), value.to_string()))
+                }
+                _ => Err(Failure::usage(format!(
+                    "`{name}` in [{}] of {FILE} is {value}",
+                    self.key
+                ))
+                .allowed("a text")),
+            })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    fn parse(text: &str) -> Result<RunArgs, Failure> {
+        super::parse(text, RunArgs::default())
+    }
+
+    #[test]
+    fn every_key_is_read_as_its_flag_is() {
+        let project = parse(
+            "name = 'bert'\ngpu_fraction = 0.5\ngpu_memory = '20G'\ngpu_model = 'A100'\nnodes = 2\ncpus = 4\nmemory = '16G'\npool = 'big'\n\
+             model = 'm'\npriority = -5\npreemptible = false\nspread = true\ntime_limit = '2h'\nretries = 1\nimage = 'i'\nrequirements = 'r.txt'\nsecrets = ['HF_TOKEN']\n[tags]\nteam = 'nlp'\n[env]\nSEED = 1\n",
+        )
+        .unwrap();
+        assert_eq!(
+            (
+                project.gpu_share_milli,
+                project.gpu_memory_mib,
+                project.cpu_milli
+            ),
+            (Some(500), Some(20480), Some(4000))
+        );
+        assert_eq!(
+            (
+                project.priority,
+                project.preemptible,
+                project.spread,
+                project.time_limit_ms
+            ),
+            (
+                Some(priorities::Priority::Number(-5)),
+                Some(false),
+                true,
+                Some(7_200_000)
+            )
+        );
+        let tags = BTreeMap::from_iter(project.tags);
+        assert_eq!(tags["team"], "nlp");
+        assert_eq!(project.secrets, ["HF_TOKEN"]);
+        let environment = BTreeMap::from_iter(project.environment);
+        assert_eq!(environment["SEED"], "1");
+    }
+
+    #[test]
+    fn a_wrong_file_is_refused_with_what_was_meant() {
+        let wrong = [
+            "gpu = 1",
+            "timelimit = '2h'",
+            "gpus = -1",
+            "gpu_memory = 20",
+            "gpus = 1\ngpu_fraction = 0.5",
+            "tags = 'team'",
+            "secrets = 'HF_TOKEN'",
+            "[env]\nPLATFORM_X = '1'",
+            "name = ''",
+        ];
+        let refused: String = wrong
+            .iter()
+            .map(|text| format!("{}\n\n", parse(text).expect_err(text)))
+            .collect();
+        insta::assert_snapshot!(refused);
+        assert_eq!(
+            parse("gpus =").unwrap_err().exit,
+            cli_output::failure::exit::USAGE
+        );
+    }
+}

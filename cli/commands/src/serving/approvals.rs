@@ -1,0 +1,108 @@
+//! `platform approvals`: a second person agrees to a release, or refuses it.
+
+use super::settings;
+use clap::Subcommand;
+use cli_client::{Client, escape};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{ApprovalList, ApprovalView, ConsentRequest, DeploymentView};
+
+/// `platform approvals`.
+#[derive(Debug, Subcommand)]
+pub enum Approvals {
+    /// List pending and decided approval requests
+    List,
+    /// Show the details of an approval request
+    Show {
+        /// Release: NAME/vN
+        #[arg(value_name = "RELEASE", value_parser = settings::release)]
+        release: (String, u64),
+    },
+    /// Approve a release
+    Approve {
+        /// Release: NAME/vN
+        #[arg(value_name = "RELEASE", value_parser = settings::release)]
+        release: (String, u64),
+        /// Why, for the audit
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// Deny a release
+    Deny {
+        /// Release: NAME/vN
+        #[arg(value_name = "RELEASE", value_parser = settings::release)]
+        release: (String, u64),
+        /// Why, for whoever asked
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+    },
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Approvals) -> Outcome {
+    match verb {
+        Approvals::List => list(client, printer).await,
+        Approvals::Show { release } => show(client, printer, release).await,
+        Approvals::Approve { release, reason } => say(client, printer, release, true, reason).await,
+        Approvals::Deny { release, reason } => {
+            say(client, printer, release, false, Some(reason)).await
+        }
+    }
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: ApprovalList = client.get("/v1/approvals").await?;
+    printer.result(&list, |paint| {
+        cli_views::approvals(&list, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn find(client: &Client, name: &str, version: u64) -> Result<ApprovalView, Failure> {
+    let list: ApprovalList = client.get("/v1/approvals").await?;
+    let found = list
+        .approvals
+        .into_iter()
+        .find(|one| one.model == name && one.version == version);
+    found.ok_or_else(|| {
+        Failure::not_found(format!("{name} v{version} needs nobody's approval"))
+            .hint("see what does with: platform approvals list")
+    })
+}
+
+async fn show(client: &Client, printer: &Printer, (name, version): (String, u64)) -> Outcome {
+    let approval = find(client, &name, version).await?;
+    let deployment: DeploymentView = client
+        .get(&format!("/v1/deployments/{}", escape(&name)))
+        .await?;
+    let release = deployment
+        .releases
+        .iter()
+        .find(|release| release.version == version);
+    printer.result(&approval, |_| {
+        cli_views::approval(&approval, release, amounts::now_us())
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn say(
+    client: &Client,
+    printer: &Printer,
+    (name, version): (String, u64),
+    agrees: bool,
+    reason: Option<String>,
+) -> Outcome {
+    let approval = find(client, &name, version).await?;
+    let path = format!("/v1/approvals/{}/{version}", escape(&name));
+    let request = ConsentRequest {
+        digest: approval.digest,
+        agrees,
+        reason,
+    };
+    let deployment: DeploymentView = client.change(Method::POST, &path, &request).await?;
+    printer.result(&deployment, |paint| {
+        cli_views::deployment(&deployment, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,425 @@
+//! `platform deploy`: asks for a release and shows how far it is, stage by stage, until it is served or not.
+
+use super::release::path;
+use super::settings;
+use crate::runs::attach::watch_until;
+use crate::runs::submit::args::RunArgs;
+use crate::runs::submit::project_file;
+use clap::Args;
+use cli_client::{Client, parse};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use cli_project::templates;
+use http::Method;
+use indicatif::ProgressBar;
+use platform_proto::http::{
+    DeploymentRequest, DeploymentView, MetricLatest, ModelView, ReleaseView, TrackedRun,
+};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+const EXAMPLES: &str = "\
+Examples:
+  # the newest model of this folder's project, in staging
+  platform deploy
+
+  # try the newest version and serve it in staging
+  platform deploy document-classifier
+
+  # and then in production, step by step
+  platform deploy document-classifier --production
+
+  platform deploy churn --production --override memory=64G \\
+      --reason \"the feature table is held in memory\"
+  platform deploy churn --production --override 'metric=rmse<=3.5' \\
+      --reason \"a regression has no accuracy\"
+
+Overrides: replicas, gpus, cpu, memory, metric. What goes beyond the defaults wants a reason; what would leave \
+production with one replica, or untried, wants a second person: platform approvals list";
+
+/// `platform deploy`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Deploy {
+    /// Registered model [default: that of the project in this folder]
+    #[arg(value_name = "NAME")]
+    pub name: Option<String>,
+    /// Its version [default: the newest]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub version: Option<u64>,
+    /// Go on into production once it works in staging
+    #[arg(long)]
+    pub production: bool,
+    /// Pool of its replicas
+    #[arg(long, value_name = "POOL")]
+    pub pool: Option<String>,
+    /// Cost tag, as team=nlp; repeatable [default: those of the run that trained it]
+    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse::tag)]
+    pub tags: Vec<(String, String)>,
+    /// Leave a default, as memory=32G; repeatable
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = settings::serving_override)]
+    pub overrides: Vec<settings::ServingOverride>,
+    /// Why, for everybody who reads it later
+    #[arg(long, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// It keeps something between requests, so that one replica may be right
+    #[arg(long)]
+    pub stateful: bool,
+    /// Serve it without having tried it: a second person has to agree
+    #[arg(long)]
+    pub bypass_pipeline: bool,
+    /// Do not wait until it is served
+    #[arg(long, short)]
+    pub detach: bool,
+    /// Say what would be served and with what, change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// `platform deploy`.
+pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
+    let mut tags = BTreeMap::new();
+    let model = match args.name {
+        Some(name) => name,
+        None => {
+            let folder = Path::new(".");
+            let name = templates::project(folder)?.project_name;
+            // A model that was trained on this machine has no run whose tags would do.
+            tags.extend(project_file::complete(RunArgs::default(), folder)?.tags);
+            name
+        }
+    };
+    tags.extend(args.tags);
+    let request = DeploymentRequest {
+        model,
+        version: args.version,
+        production: args.production,
+        pool: args.pool,
+        tags,
+        stateful: args.stateful,
+        bypass_pipeline: args.bypass_pipeline,
+        overrides: settings::serving_overrides(args.overrides),
+        reason: args.reason,
+        dry_run: args.dry_run,
+    };
+    deploy(client, printer, request, args.detach).await
+}
+
+/// The clock of the stage under way moves so often.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Longest time to wait for the last records of an ended run. A run that was killed has none.
+const FOUND_WITHIN: Duration = Duration::from_secs(3);
+
+/// Asks for a release, and unless told otherwise stays until nothing more happens to it by itself.
+pub async fn deploy(
+    client: &Client,
+    printer: &Printer,
+    request: DeploymentRequest,
+    detach: bool,
+) -> Outcome {
+    let name = request.model.clone();
+    let dry_run = request.dry_run;
+    if !dry_run && let Some(warnings) = warnings(client, &request).await {
+        printer.note(&format!("warning: {warnings}"));
+    }
+    let deployment: DeploymentView = client
+        .change(Method::POST, "/v1/deployments", &request)
+        .await?;
+    if dry_run || detach {
+        printer.result(&deployment, |paint| {
+            cli_views::deployment(&deployment, amounts::now_us(), paint)
+        })?;
+        if dry_run {
+            printer.note("nothing was deployed");
+        }
+        return Ok(exit::DONE);
+    }
+    let version = match request.version {
+        Some(version) => version,
+        // The newest of those that were asked for just now.
+        None => newest(&deployment).map_or(0, |release| release.version),
+    };
+    if !printer.json
+        && let Ok(model) = client
+            .get::<ModelView>(&format!("/v1/models/{}", cli_client::escape(&name)))
+            .await
+        && let Some(kind) = cli_views::model_kind(&model, version)
+    {
+        printer.text(&kind);
+    }
+    let settled = follow(client, printer, &name, version).await?;
+    let found = match of_version(&settled, version) {
+        Some(release) if release.state == "failed" => what_was_found(client, release).await,
+        _ => None,
+    };
+    finish(printer, &settled, version, found)
+}
+
+/// The guardrails' warnings, which only a dry run returns. Errors are left to the real request.
+async fn warnings(client: &Client, request: &DeploymentRequest) -> Option<String> {
+    let request = DeploymentRequest {
+        dry_run: true,
+        ..request.clone()
+    };
+    let planned = client.change(Method::POST, "/v1/deployments", &request);
+    let planned: DeploymentView = planned.await.ok()?;
+    planned.releases.into_iter().next()?.detail
+}
+
+/// What the run that tried a release found wrong, in its own words.
+async fn what_was_found(client: &Client, release: &ReleaseView) -> Option<String> {
+    let last = release.steps.iter().rev().nth(1)?;
+    let run = release
+        .validation
+        .as_ref()
+        .filter(|_| last.state == "validating")?;
+    recorded(client, run).await?.error
+}
+
+/// Everything that an ended run recorded. The node sends the last of it a moment after the run's end.
+async fn recorded(client: &Client, run: &str) -> Option<TrackedRun> {
+    let asked = async {
+        loop {
+            let tracked = client
+                .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
+                .await;
+            match tracked {
+                Ok(run) if run.ended_us.is_some() => return run,
+                _ => tokio::time::sleep(TICK).await,
+            }
+        }
+    };
+    tokio::time::timeout(FOUND_WITHIN, asked).await.ok()
+}
+
+fn newest(deployment: &DeploymentView) -> Option<&ReleaseView> {
+    deployment
+        .releases
+        .iter()
+        .max_by_key(|release| release.requested_us)
+}
+
+fn of_version(deployment: &DeploymentView, version: u64) -> Option<&ReleaseView> {
+    deployment
+        .releases
+        .iter()
+        .find(|release| release.version == version)
+}
+
+async fn follow(
+    client: &Client,
+    printer: &Printer,
+    name: &str,
+    version: u64,
+) -> Result<DeploymentView, Failure> {
+    // Few and small: a release changes some ten times.
+    let (seen, mut views) = mpsc::unbounded_channel();
+    let (watcher, watched) = (client.clone(), format!("{}/watch", path(name)));
+    let watching = async move {
+        watch_until(&watcher, &watched, |deployment: &DeploymentView| {
+            let is_last = of_version(deployment, version).is_none_or(|release| release.settled);
+            // The reader ends with this one.
+            let _ = seen.send(deployment.clone());
+            is_last
+        })
+        .await
+    };
+    tokio::pin!(watching);
+    let mut shown = Shown::new(printer);
+    let mut ticks = tokio::time::interval(TICK);
+    loop {
+        tokio::select! {
+            settled = &mut watching => {
+                let settled = settled?;
+                while let Ok(deployment) = views.try_recv() {
+                    shown.see(client, &deployment, version).await?;
+                }
+                shown.close();
+                return Ok(settled);
+            }
+            Some(deployment) = views.recv() => shown.see(client, &deployment, version).await?,
+            _ = ticks.tick() => shown.tick(),
+        }
+    }
+}
+
+/// Without a terminal a stage that takes long is told of so often, though nothing has changed.
+const TELL_EVERY_US: u64 = 30_000_000;
+
+/// What was last said of the stage under way, and when.
+#[derive(Default)]
+struct Told(Option<(String, u64)>);
+
+impl Told {
+    /// Whether this is to be said now. The clock of a stage alone is no news.
+    fn is_news(&mut self, what: &str, now_us: u64) -> bool {
+        let is_known = self.0.as_ref().is_some_and(|(before, at_us)| {
+            before == what && now_us.saturating_sub(*at_us) < TELL_EVERY_US
+        });
+        if !is_known {
+            self.0 = Some((what.to_owned(), now_us));
+        }
+        !is_known
+    }
+}
+
+/// What stands on the terminal, or is written where there is none.
+struct Shown<'a> {
+    printer: &'a Printer,
+    bar: Option<ProgressBar>,
+    release: Option<ReleaseView>,
+    /// Metrics of the validation run, fetched once it has succeeded.
+    measured: BTreeMap<String, MetricLatest>,
+    has_measured: bool,
+    printed: usize,
+    told: Told,
+}
+
+impl<'a> Shown<'a> {
+    fn new(printer: &'a Printer) -> Self {
+        Self {
+            printer,
+            bar: printer.live.then(|| printer.bar(0, "{spinner} {wide_msg}")),
+            release: None,
+            measured: BTreeMap::new(),
+            has_measured: false,
+            printed: 0,
+            told: Told::default(),
+        }
+    }
+
+    async fn see(
+        &mut self,
+        client: &Client,
+        deployment: &DeploymentView,
+        version: u64,
+    ) -> Result<(), Failure> {
+        let Some(release) = of_version(deployment, version) else {
+            return Ok(());
+        };
+        if self.printer.json {
+            return self.printer.event(deployment);
+        }
+        if !self.has_measured
+            && let Some(run) = &release.validation
+            && release.steps.iter().any(|step| step.state == "starting")
+        {
+            self.has_measured = true;
+            self.measured = recorded(client, run)
+                .await
+                .map(|run| run.metrics)
+                .unwrap_or_default();
+        }
+        self.release = Some(release.clone());
+        self.tick();
+        Ok(())
+    }
+
+    fn tick(&mut self) {
+        let Some(release) = &self.release else { return };
+        let now_us = amounts::now_us();
+        let stages = cli_views::stages(release, &self.measured, now_us);
+        let over = stages.iter().take_while(|stage| stage.is_over).count();
+        for stage in stages.iter().take(over).skip(self.printed) {
+            let line = cli_views::stage_line(stage);
+            match &self.bar {
+                Some(bar) => bar.suspend(|| self.printer.text(&line)),
+                None => self.printer.text(&line),
+            }
+        }
+        self.printed = self.printed.max(over);
+        let stage = stages.get(over);
+        let under_way = stage.map(cli_views::stage_line).unwrap_or_default();
+        let under_way = under_way.trim_end();
+        match (&self.bar, stage) {
+            (Some(bar), _) => {
+                bar.set_message(under_way.to_owned());
+                bar.tick();
+            }
+            (None, Some(stage)) => {
+                let what = format!("{} {}", stage.title, stage.words);
+                if self.told.is_news(&what, now_us) {
+                    self.printer.note(under_way);
+                }
+            }
+            (None, None) => {}
+        }
+    }
+
+    fn close(&mut self) {
+        if let Some(bar) = self.bar.take() {
+            bar.finish_and_clear();
+        }
+    }
+}
+
+/// Says where it is served, or why it is not.
+fn finish(
+    printer: &Printer,
+    deployment: &DeploymentView,
+    version: u64,
+    found: Option<String>,
+) -> Outcome {
+    let Some(release) = of_version(deployment, version) else {
+        return Err(Failure::error(format!(
+            "{} v{version} was deployed anew meanwhile",
+            deployment.model
+        )));
+    };
+    let name = &deployment.model;
+    match release.state.as_str() {
+        "failed" => {
+            let detail = || release.detail.clone();
+            let why = found
+                .or_else(detail)
+                .unwrap_or_else(|| "it failed".to_owned());
+            Err(
+                Failure::error(format!("{name} v{version} is not served: {why}")).hint(format!(
+                    "all that it wrote: platform deployments logs {name} --version {version}"
+                )),
+            )
+        }
+        "retired" => Err(Failure::error(format!(
+            "{name} v{version} is served no more: it was stopped, or another version took its place"
+        ))
+        .hint(format!(
+            "see who did that: platform deployments history {name}"
+        ))),
+        "awaiting-approval" => {
+            printer.note(&format!(
+                "a second person has to agree: {}\nthey do with: platform approvals approve {name}/v{version}",
+                release.approval.iter().flat_map(|one| &one.needed_for).cloned().collect::<Vec<_>>().join("; ")
+            ));
+            Ok(exit::DONE)
+        }
+        _ if printer.json => Ok(exit::DONE),
+        _ => {
+            printer.text(&cli_views::deployed(deployment, release, printer.out));
+            Ok(exit::DONE)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_terminal_a_stage_is_told_of_when_it_changes_and_every_so_often() {
+        let mut told = Told::default();
+        let said: Vec<bool> = [
+            ("validating", 0),
+            ("validating", TELL_EVERY_US - 1),
+            ("validating waits for a GPU", TELL_EVERY_US),
+            ("validating waits for a GPU", TELL_EVERY_US + 1),
+            ("validating waits for a GPU", TELL_EVERY_US * 2),
+        ]
+        .into_iter()
+        .map(|(what, now_us)| told.is_news(what, now_us))
+        .collect();
+        assert_eq!(said, [true, false, true, false, true]);
+    }
+}

@@ -1,0 +1,356 @@
+//! `platform deployments`: what is served, and changing it.
+
+use super::release::{chosen, path};
+use super::{deploy, drift};
+use crate::runs::logs::{self, Logs};
+use clap::{Args, Subcommand};
+use cli_client::{Client, time_zone};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{
+    DeploymentChange, DeploymentList, DeploymentRequest, DeploymentView, FromBooks, TrafficHistory,
+};
+use std::path::PathBuf;
+
+/// `platform deployments`.
+#[derive(Debug, Subcommand)]
+pub enum Deployments {
+    /// List deployed models and their URLs
+    List,
+    /// Show a model's releases, replicas and settings
+    Show {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
+    /// Print the logs of a model's replicas
+    Logs {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Its version [default: the one in production, else the newest]
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+    },
+    /// Show the release history of a model
+    History {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
+    /// Show requests, errors and latency by minute and version
+    #[command(after_help = "\
+Examples:
+  platform deployments traffic churn --since 1d
+
+  # what answered just then
+  platform deployments traffic churn --at 2026-11-01T08:30:00Z")]
+    Traffic {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// From then on: 1h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
+        #[arg(long, value_name = "WHEN", default_value = "1h")]
+        since: String,
+        /// Just then
+        #[arg(long, value_name = "WHEN", conflicts_with = "since")]
+        at: Option<String>,
+    },
+    /// Show which input columns have drifted from the training data
+    #[command(after_help = "\
+It takes a model that was registered with reference=, the inputs that it was trained on. PSI is the population \
+stability index: steady below 0.1, moved from 0.25 on. The exit code is 0 whatever has moved.")]
+    Drift {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Its version [default: the one in production, else the newest]
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+        /// Write it as a page of its own, too
+        #[arg(long, value_name = "FILE")]
+        html: Option<PathBuf>,
+    },
+    /// Change the number of replicas of a release
+    Scale {
+        /// Which release, and why.
+        #[command(flatten)]
+        change: Change,
+        /// So many
+        #[arg(long, value_name = "N")]
+        replicas: u32,
+    },
+    /// Mirror production requests to a staged version
+    ///
+    /// The responses of the staged version are discarded.
+    #[command(after_help = "\
+Examples:
+  platform deployments shadow churn --version 4
+
+  # both versions side by side
+  platform deployments traffic churn
+
+  platform deployments shadow churn --version 4 --percent 0")]
+    Shadow {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Which version
+        #[arg(long, value_name = "N")]
+        version: u64,
+        /// Of so many requests in a hundred; 0: of none any more
+        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100))]
+        percent: u32,
+    },
+    /// Promote the staged version to production
+    Promote {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Its version [default: the newest that is staged]
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+    },
+    /// Restore the previous production version, or abort a canary
+    Rollback {
+        /// Which release, and why.
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Pause a rollout
+    Pause {
+        /// Which release, and why.
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Resume a paused rollout
+    Resume {
+        /// Which release, and why.
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Stop serving a model or one of its versions
+    Stop {
+        /// Which release, and why.
+        #[command(flatten)]
+        change: Change,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+/// One release of a model, and why something is done to it.
+#[derive(Debug, Args)]
+pub struct Change {
+    /// Model
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Its version [default: the one that is meant]
+    #[arg(long, value_name = "N")]
+    pub version: Option<u64>,
+    /// Why, for the audit
+    #[arg(long, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// Say what it is done to, change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+impl Change {
+    fn request(self) -> (String, DeploymentChange) {
+        let request = DeploymentChange {
+            version: self.version,
+            reason: self.reason,
+            dry_run: self.dry_run,
+            ..DeploymentChange::default()
+        };
+        (self.name, request)
+    }
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Deployments) -> Outcome {
+    let (verb, (name, request)) = match verb {
+        Deployments::List => return list(client, printer).await,
+        Deployments::Show { name } => return show(client, printer, &name).await,
+        Deployments::Logs { name, version } => {
+            return show_logs(client, printer, &name, version).await;
+        }
+        Deployments::History { name } => return history(client, printer, &name).await,
+        Deployments::Traffic { name, since, at } => {
+            return traffic(client, printer, &name, &since, at.as_deref()).await;
+        }
+        Deployments::Drift {
+            name,
+            version,
+            html,
+        } => return drift::show(client, printer, &name, version, html.as_deref()).await,
+        Deployments::Promote { name, version } => {
+            return promote(client, printer, &name, version).await;
+        }
+        Deployments::Stop { change, yes } => return stop(client, printer, change, yes).await,
+        Deployments::Shadow {
+            name,
+            version,
+            percent,
+        } => {
+            let request = DeploymentChange {
+                version: Some(version),
+                percent: Some(percent),
+                ..DeploymentChange::default()
+            };
+            ("shadow", (name, request))
+        }
+        Deployments::Scale { change, replicas } => {
+            let (name, request) = change.request();
+            let replicas = Some(replicas);
+            (
+                "scale",
+                (
+                    name,
+                    DeploymentChange {
+                        replicas,
+                        ..request
+                    },
+                ),
+            )
+        }
+        Deployments::Rollback { change } => ("rollback", change.request()),
+        Deployments::Pause { change } => ("pause", change.request()),
+        Deployments::Resume { change } => ("resume", change.request()),
+    };
+    change(client, printer, &name, verb, request).await
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: DeploymentList = client.get("/v1/deployments").await?;
+    printer.result(&list, |paint| cli_views::deployments(&list, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
+    let deployment: DeploymentView = client.get(&path(name)).await?;
+    printer.result(&deployment, |paint| {
+        cli_views::deployment(&deployment, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn history(client: &Client, printer: &Printer, name: &str) -> Outcome {
+    let deployment: DeploymentView = client.get(&path(name)).await?;
+    printer.result(&deployment, |paint| {
+        cli_views::release_history(&deployment, paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn traffic(
+    client: &Client,
+    printer: &Printer,
+    name: &str,
+    since: &str,
+    at: Option<&str>,
+) -> Outcome {
+    let now_us = amounts::now_us();
+    let since_us = time_zone::moment_us(client, at.unwrap_or(since), now_us).await?;
+    let until_us = if at.is_some() { since_us } else { now_us };
+    let asked = format!(
+        "{}/traffic?since_us={since_us}&until_us={until_us}",
+        path(name)
+    );
+    let history: FromBooks<TrafficHistory> = client.get(&asked).await?;
+    printer.report(&history, |paint| cli_views::traffic(&history.report, paint))?;
+    Ok(exit::DONE)
+}
+
+/// Prints the log of each replica in turn, or while there is none that of the run that tried the model.
+async fn show_logs(
+    client: &Client,
+    printer: &Printer,
+    name: &str,
+    version: Option<u64>,
+) -> Outcome {
+    let deployment: DeploymentView = client.get(&path(name)).await?;
+    let release = chosen(&deployment, version)?;
+    let runs = if release.runs.is_empty() {
+        release.validation.iter().cloned().collect()
+    } else {
+        release.runs.clone()
+    };
+    if runs.is_empty() {
+        return Err(Failure::not_found(format!(
+            "{name} v{} has no runs yet: it is {}",
+            release.version, release.state
+        )));
+    }
+    for run in runs {
+        printer.note(&run);
+        let wanted = Logs {
+            run,
+            ..Logs::default()
+        };
+        logs::print(client, printer, &wanted).await?;
+    }
+    Ok(exit::DONE)
+}
+
+async fn change(
+    client: &Client,
+    printer: &Printer,
+    name: &str,
+    verb: &str,
+    change: DeploymentChange,
+) -> Outcome {
+    let dry_run = change.dry_run;
+    let to = format!("{}/{verb}", path(name));
+    let deployment: DeploymentView = client.change(Method::POST, &to, &change).await?;
+    printer.result(&deployment, |paint| {
+        cli_views::deployment(&deployment, amounts::now_us(), paint)
+    })?;
+    if dry_run {
+        printer.note("nothing was changed");
+    }
+    Ok(exit::DONE)
+}
+
+/// Asks for confirmation first: people may be using the model.
+async fn stop(client: &Client, printer: &Printer, asked: Change, yes: bool) -> Outcome {
+    let (name, request) = asked.request();
+    if !request.dry_run && !yes {
+        let deployment: DeploymentView = client.get(&path(&name)).await?;
+        let what = match (request.version, deployment.production) {
+            (Some(version), _) => format!("{name} v{version}"),
+            (None, Some(production)) => format!("{name}, with v{production} in production"),
+            (None, None) => name.clone(),
+        };
+        printer.confirm(&format!("stop serving {what}?"))?;
+    }
+    change(client, printer, &name, "stop", request).await
+}
+
+async fn promote(client: &Client, printer: &Printer, name: &str, version: Option<u64>) -> Outcome {
+    let deployment: DeploymentView = client.get(&path(name)).await?;
+    let staged = deployment.releases.iter().find(|release| {
+        release.state == "staged" && version.is_none_or(|one| one == release.version)
+    });
+    let Some(staged) = staged else {
+        let named = version
+            .map(|version| format!(" v{version}"))
+            .unwrap_or_default();
+        return Err(
+            Failure::not_found(format!("nothing of {name}{named} is staged")).hint(format!(
+                "deploy it with: platform deploy {name} --production"
+            )),
+        );
+    };
+    let request = DeploymentRequest {
+        model: name.to_owned(),
+        version: Some(staged.version),
+        production: true,
+        tags: staged.tags.clone(),
+        ..DeploymentRequest::default()
+    };
+    deploy::deploy(client, printer, request, false).await
+}

@@ -1,0 +1,183 @@
+//! `platform deployments drift`: which columns of what a model is asked have moved away from its training.
+//! Each replica measures what reaches it; the largest figure of a column counts.
+
+use super::release::{chosen, path};
+use cli_client::Client;
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_views::{ColumnDrift, Drift};
+use platform_proto::http::{DeploymentView, MetricLatest, TrackedRun};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// From here on a column is worth a look, and from there on it has moved: N. Siddiqi, Credit Risk
+/// Scorecards (2006).
+const WATCH: f64 = 0.1;
+const MOVED: f64 = 0.25;
+
+/// As `server/watch.py` of the SDK names its metrics.
+const INDEX: &str = "drift/psi/";
+const TESTS: [&str; 4] = [
+    "kolmogorov_smirnov",
+    "chi_squared",
+    "wasserstein",
+    "jensen_shannon",
+];
+
+/// Asks the live replicas, and prints what they found, or writes it as a page.
+pub async fn show(
+    client: &Client,
+    printer: &Printer,
+    name: &str,
+    version: Option<u64>,
+    page: Option<&Path>,
+) -> Outcome {
+    let deployment: DeploymentView = client.get(&path(name)).await?;
+    let release = chosen(&deployment, version)?;
+    let mut replicas = Vec::new();
+    for run in &release.runs {
+        match client
+            .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
+            .await
+        {
+            Ok(tracked) => replicas.push((run.clone(), tracked.metrics)),
+            // It has only just begun.
+            Err(failure) if failure.exit == exit::NOT_FOUND => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    let drift = Drift {
+        model: deployment.model.clone(),
+        version: release.version,
+        columns: merged(&replicas),
+    };
+    if let Some(page) = page {
+        std::fs::write(page, cli_views::drift_page(&drift)).map_err(|error| {
+            Failure::error(format!("cannot write {}: {error}", page.display()))
+                .hint("--html takes a file in a folder that can be written")
+        })?;
+        printer.note(&format!("written to {}", page.display()));
+    }
+    printer.result(&drift, |paint| cli_views::drift(&drift, paint))?;
+    Ok(exit::DONE)
+}
+
+/// Of each column the largest index that a replica found, with the test of the same moment.
+fn merged(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<ColumnDrift> {
+    let mut columns: BTreeMap<&str, ColumnDrift> = BTreeMap::new();
+    for (run, metrics) in replicas {
+        for (key, index) in metrics {
+            let Some(column) = key.strip_prefix(INDEX) else {
+                continue;
+            };
+            let known = columns.get(column);
+            if known.is_some_and(|known| known.psi.total_cmp(&index.value).is_ge()) {
+                continue;
+            }
+            let test = TESTS.into_iter().find_map(|test| {
+                let figure = metrics.get(&format!("drift/{test}/{column}"))?;
+                (figure.step == index.step).then_some((test, figure.value))
+            });
+            let found = ColumnDrift {
+                column: column.to_owned(),
+                psi: index.value,
+                test: test.map(|(test, _)| test),
+                figure: test.map(|(_, figure)| figure),
+                verdict: verdict(index.value),
+                run: run.clone(),
+                // Its steps are seconds.
+                at_us: u64::try_from(index.step)
+                    .unwrap_or(0)
+                    .saturating_mul(1_000_000),
+            };
+            columns.insert(column, found);
+        }
+    }
+    let mut columns: Vec<ColumnDrift> = columns.into_values().collect();
+    columns.sort_by(|one, other| other.psi.total_cmp(&one.psi));
+    columns
+}
+
+fn verdict(index: f64) -> &'static str {
+    if index < WATCH {
+        "steady"
+    } else if index < MOVED {
+        "watch"
+    } else {
+        "moved"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cli_output::Paint;
+
+    fn replica(
+        run: &str,
+        metrics: &[(&str, i64, f64)],
+    ) -> (String, BTreeMap<String, MetricLatest>) {
+        let metrics = metrics.iter().map(|(key, step, value)| {
+            let latest = MetricLatest {
+                step: *step,
+                value: *value,
+                count: 1,
+            };
+            ((*key).to_owned(), latest)
+        });
+        (run.to_owned(), metrics.collect())
+    }
+
+    fn found() -> Drift {
+        let replicas = [
+            replica(
+                "run-7",
+                &[
+                    ("drift/moved", 1_766_000_060, 1.0),
+                    ("drift/psi/income", 1_766_000_060, 1.372),
+                    ("drift/kolmogorov_smirnov/income", 1_766_000_000, 0.4),
+                    ("drift/wasserstein/income", 1_766_000_060, 1.91),
+                    ("drift/psi/age", 1_766_000_060, 0.004),
+                    ("drift/wasserstein/age", 1_766_000_060, 0.03),
+                    ("drift/psi/<b>city</b>", 1_766_000_060, 0.1),
+                    ("drift/chi_squared/<b>city</b>", 1_766_000_060, 0.00002),
+                ],
+            ),
+            replica(
+                "run-8",
+                &[
+                    ("drift/psi/income", 1_766_000_030, 0.2),
+                    ("drift/psi/age", 1_766_000_030, 0.031),
+                    ("drift/kolmogorov_smirnov/age", 1_766_000_030, 0.61),
+                ],
+            ),
+        ];
+        Drift {
+            model: "loans".to_owned(),
+            version: 3,
+            columns: merged(&replicas),
+        }
+    }
+
+    #[test]
+    fn the_replica_where_a_column_has_moved_most_speaks_for_it() {
+        insta::assert_snapshot!(cli_views::drift(&found(), Paint::default()));
+        insta::assert_json_snapshot!(found());
+    }
+
+    #[test]
+    fn the_page_stands_alone_and_runs_nothing_that_a_column_is_named() {
+        let page = cli_views::drift_page(&found());
+        assert!(!page.contains("<script") && !page.contains("<b>") && !page.contains("http"));
+        insta::assert_snapshot!(page);
+    }
+
+    #[test]
+    fn without_figures_it_says_what_they_take() {
+        let drift = Drift {
+            columns: Vec::new(),
+            ..found()
+        };
+        insta::assert_snapshot!(cli_views::drift(&drift, Paint::default()));
+    }
+}

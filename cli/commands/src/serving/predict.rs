@@ -1,0 +1,313 @@
+//! `platform predict`: asks a served model, as a program would. `platform label` tells it the true answers.
+
+use clap::Args;
+use cli_client::config::Endpoint;
+use cli_client::{Client, Global, escape};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit, not_text, read_text};
+use platform_proto::http::DeploymentView;
+use serde::de::IgnoredAny;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+const EXAMPLES: &str = "\
+Examples:
+  # its example
+  platform predict churn
+
+  platform predict churn '[{\"age\": 25, \"spent\": 2.0}]'
+  platform predict churn --version 3 @rows.json
+  platform predict churn @customers.csv
+
+  # the same, by HTTP
+  curl $URL/churn -H \"Authorization: Bearer $TOKEN\" --data @rows.json";
+
+/// `platform predict`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Predict {
+    /// Model
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Rows as JSON, or @FILE with JSON or CSV; `-` reads standard input [default: the example that the model was registered with]
+    #[arg(value_name = "ROWS")]
+    pub rows: Option<Rows>,
+    /// CSV column to use, for a model whose inputs have no names; repeatable [default: all]
+    #[arg(long, value_name = "NAME")]
+    pub input_column: Vec<String>,
+    /// Ask this version [default: whatever is in production]
+    #[arg(long, value_name = "N")]
+    pub version: Option<u64>,
+}
+
+/// `platform label`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  platform label churn \\
+      '{\"rows\": [{\"age\": 25, \"spent\": 2.0}], \"labels\": [\"stays\"]}'
+  platform label churn @customers.csv --label-column churned
+
+  # the same, by HTTP
+  curl $URL/churn/labels -H \"Authorization: Bearer $TOKEN\" --data @labelled.json")]
+pub struct Label {
+    /// Model
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// JSON with `rows` and their `labels`, or @FILE with JSON or CSV; `-` reads standard input
+    #[arg(value_name = "ROWS")]
+    pub rows: Rows,
+    /// CSV column with the true labels [default: `label`, or the only one that the model does not take]
+    #[arg(long, value_name = "NAME")]
+    pub label_column: Option<String>,
+    /// CSV column to use, for a model whose inputs have no names; repeatable [default: all]
+    #[arg(long, value_name = "NAME")]
+    pub input_column: Vec<String>,
+    /// Accept this label although the model never learned it; repeatable
+    #[arg(long, value_name = "LABEL")]
+    pub new_class: Vec<String>,
+    /// Measure this version [default: whatever is in production]
+    #[arg(long, value_name = "N")]
+    pub version: Option<u64>,
+}
+
+/// Where the rows of a prediction come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Rows {
+    /// As typed.
+    Typed(String),
+    /// A file.
+    File(PathBuf),
+    /// Standard input.
+    Input,
+}
+
+impl From<&str> for Rows {
+    fn from(typed: &str) -> Self {
+        match (typed, typed.strip_prefix('@')) {
+            ("-", _) => Self::Input,
+            (_, Some(path)) => Self::File(PathBuf::from(path)),
+            (text, None) => Self::Typed(text.to_owned()),
+        }
+    }
+}
+
+/// The body of a request. The model's server parses CSV, because it knows the type of each column.
+#[derive(Debug, PartialEq, Eq)]
+enum Body {
+    Json(String),
+    Csv(String),
+}
+
+impl Body {
+    /// The query string that selects CSV columns.
+    fn query(&self, inputs: &[String], label: Option<&str>) -> Result<String, Failure> {
+        let inputs = inputs
+            .iter()
+            .map(|name| format!("input_column={}", escape(name)));
+        let label = label.map(|name| format!("label_column={}", escape(name)));
+        let pairs: Vec<String> = inputs.chain(label).collect();
+        match self {
+            _ if pairs.is_empty() => Ok(String::new()),
+            Self::Csv(_) => Ok(format!("?{}", pairs.join("&"))),
+            Self::Json(_) => Err(
+                Failure::usage("a column is named, but the rows are not CSV")
+                    .hint("give @FILE.csv, or leave out the option"),
+            ),
+        }
+    }
+}
+
+/// Asks for predictions of these rows and prints the answer as it came.
+pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outcome {
+    let (route, body) = match args.rows {
+        Some(rows) => ("", read(rows)?),
+        None => ("/example", Body::Json(String::new())),
+    };
+    let route = format!("{route}{}", body.query(&args.input_column, None)?);
+    ask(global, printer, &args.name, args.version, &route, body).await
+}
+
+/// Sends labelled rows, and prints the accuracy on them.
+pub async fn label(global: &Global, printer: &Printer, args: Label) -> Outcome {
+    let body = read(args.rows)?;
+    let mut query = body.query(&args.input_column, args.label_column.as_deref())?;
+    for class in &args.new_class {
+        let separator = if query.is_empty() { '?' } else { '&' };
+        query = format!("{query}{separator}new_class={}", escape(class));
+    }
+    let route = format!("/labels{query}");
+    ask(global, printer, &args.name, args.version, &route, body).await
+}
+
+async fn ask(
+    global: &Global,
+    printer: &Printer,
+    name: &str,
+    version: Option<u64>,
+    route: &str,
+    body: Body,
+) -> Outcome {
+    let endpoint = global.endpoint()?;
+    let client = Client::new(endpoint.clone())?;
+    let deployment: DeploymentView = client
+        .get(&format!("/v1/deployments/{}", escape(name)))
+        .await?;
+    let url = match version {
+        None => deployment.url.clone(),
+        Some(version) => deployment
+            .releases
+            .iter()
+            .find(|release| release.version == version)
+            .and_then(|release| release.url.clone()),
+    };
+    let Some(url) = url else {
+        let mut served = deployment.releases.iter().filter(|one| one.url.is_some());
+        return Err(not_served(
+            name,
+            version,
+            served.next().map(|one| one.version),
+        ));
+    };
+    let root = url
+        .find("://")
+        .and_then(|at| url[at + 3..].find('/').map(|end| at + 3 + end));
+    let (base, path) = url.split_at(root.unwrap_or(url.len()));
+    let gateway = Client::new(Endpoint {
+        url: base.to_owned(),
+        ..endpoint
+    })?;
+    let path = format!("{path}{route}");
+    let (content_type, text) = match body {
+        Body::Json(text) => ("application/json", text),
+        Body::Csv(text) => ("text/csv", text),
+    };
+    let mut answer: serde_json::Value = gateway
+        .post_bytes(&path, content_type, text.into_bytes().into())
+        .await?;
+    if printer.json {
+        printer.document(&answer)?;
+    } else {
+        let notes = answer
+            .as_object_mut()
+            .and_then(|fields| fields.remove("notes"));
+        let notes = notes.iter().filter_map(|notes| notes.as_array()).flatten();
+        for note in notes.filter_map(|note| note.as_str()) {
+            printer.note(note);
+        }
+        printer.event(&answer)?;
+    }
+    Ok(exit::DONE)
+}
+
+/// Why there is nobody to ask, and which version can be.
+fn not_served(name: &str, asked: Option<u64>, served: Option<u64>) -> Failure {
+    let what = asked.map_or_else(
+        || "in production".to_owned(),
+        |version| format!("as v{version}"),
+    );
+    Failure::not_found(format!("{name} is not served {what}")).hint(match served {
+        Some(version) => {
+            format!("v{version} is: platform predict {name} --version {version} ROWS")
+        }
+        None => format!("see where it is with: platform deployments show {name}"),
+    })
+}
+
+fn read(rows: Rows) -> Result<Body, Failure> {
+    let is_named_csv = matches!(&rows, Rows::File(path)
+        if path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("csv")));
+    let (text, what) = match rows {
+        Rows::Typed(text) if Path::new(&text).is_file() => {
+            return Err(Failure::usage(format!("`{text}` is a file, not rows"))
+                .hint(format!("to send what is in it: @{text}")));
+        }
+        Rows::Typed(text) => (text, "what was typed".to_owned()),
+        Rows::File(path) => (read_text(&path)?, path.display().to_string()),
+        Rows::Input => {
+            let mut bytes = Vec::new();
+            std::io::stdin()
+                .read_to_end(&mut bytes)
+                .map_err(|error| Failure::error(format!("cannot read standard input: {error}")))?;
+            let text = agent::text::decode(&bytes).map_err(not_text("standard input"))?;
+            (text, "standard input".to_owned())
+        }
+    };
+    match document(&text) {
+        Some(json) if !is_named_csv => Ok(Body::Json(json)),
+        _ if is_named_csv || text.trim().contains(['\n', '\r']) => Ok(Body::Csv(text)),
+        _ => Err(Failure::usage(format!("{what} is not JSON, nor CSV with a header and rows"))
+            .allowed(r#"CSV, or rows as [{"age": 25}, ...], as one {"age": 25} a line, or as {"columns": {"age": [25, ...]}}"#)
+            .hint("to send a file: @rows.csv or @rows.json")),
+    }
+}
+
+/// The text as one JSON document, if it is any: rows may also come one a line. What is wrong within, the model's server
+/// says best.
+fn document(text: &str) -> Option<String> {
+    let text = text.trim();
+    if !text.starts_with(['[', '{']) {
+        return None;
+    }
+    let lines: Vec<&str> = text
+        .lines()
+        .filter(|line| !line.trim().is_empty())
+        .collect();
+    let is_row = |line: &&str| serde_json::from_str::<IgnoredAny>(line).is_ok();
+    if lines.len() > 1 && lines.iter().all(is_row) {
+        return Some(format!("[{}]", lines.join(",")));
+    }
+    Some(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_a_document_or_come_one_a_line() {
+        for (text, sent) in [
+            (" [[1, 2]]\n", Some("[[1, 2]]")),
+            ("{\"a\": 1}\n", Some("{\"a\": 1}")),
+            (
+                "{\"a\": 1}\r\n{\"a\": 2}\n\n",
+                Some("[{\"a\": 1},{\"a\": 2}]"),
+            ),
+            ("[1]\n[2]", Some("[[1],[2]]")),
+            ("[\n{\"a\": NaN}\n]", Some("[\n{\"a\": NaN}\n]")),
+            ("a,b\n1,2\n", None),
+            ("", None),
+        ] {
+            assert_eq!(document(text).as_deref(), sent, "{text}");
+        }
+    }
+
+    #[test]
+    fn whoever_asks_for_what_is_not_served_is_told_what_is() {
+        insta::assert_snapshot!(not_served("churn", None, Some(3)), @r"
+        churn is not served in production
+          hint: v3 is: platform predict churn --version 3 ROWS
+        ");
+        let unserved = not_served("churn", Some(3), None).body;
+        assert_eq!(unserved.message, "churn is not served as v3");
+        assert!(unserved.hint.unwrap().ends_with("deployments show churn"));
+    }
+
+    #[test]
+    fn a_csv_file_is_sent_unchanged_and_needs_an_at_sign() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "a,b\n1,2\n").unwrap();
+        let typed = file.path().display().to_string();
+        let named = read(Rows::Typed(typed.clone())).unwrap_err();
+        assert_eq!(
+            named.body.hint,
+            Some(format!("to send what is in it: @{typed}"))
+        );
+        let table = read(Rows::File(file.path().to_owned())).unwrap();
+        assert_eq!(table, Body::Csv("a,b\n1,2\n".to_owned()));
+        let query = table.query(&["a".to_owned()], Some("b&c")).unwrap();
+        assert_eq!(query, "?input_column=a&label_column=b%26c");
+        assert!(read("[1]".into()).unwrap().query(&[], Some("b")).is_err());
+        assert!(read("rows.csv".into()).is_err());
+    }
+}

@@ -1,0 +1,35 @@
+//! Where a deployment is, and which of its releases is meant.
+
+use cli_client::escape;
+use cli_output::failure::Failure;
+use platform_proto::http::{DeploymentView, ReleaseView};
+
+/// URL path of a deployment.
+pub fn path(name: &str) -> String {
+    format!("/v1/deployments/{}", escape(name))
+}
+
+/// The release of the version named, else the one in production, else the newest.
+pub fn chosen(deployment: &DeploymentView, version: Option<u64>) -> Result<&ReleaseView, Failure> {
+    let wanted = version.or(deployment.production);
+    let found = match wanted {
+        Some(version) => deployment
+            .releases
+            .iter()
+            .find(|release| release.version == version),
+        None => deployment.releases.first(),
+    };
+    found.ok_or_else(|| {
+        let known: Vec<String> = deployment
+            .releases
+            .iter()
+            .map(|release| release.version.to_string())
+            .collect();
+        Failure::not_found(format!(
+            "version {} of {} was never deployed",
+            wanted.unwrap_or(0),
+            deployment.model
+        ))
+        .allowed(known.join(", "))
+    })
+}

@@ -1,0 +1,81 @@
+//! `platform adoption report`.
+
+use clap::{Args, ValueEnum};
+use cli_client::{Client, parse, with_query};
+use cli_output::Printer;
+use cli_output::failure::{Outcome, exit};
+use cli_output::markdown::rendered;
+use coordinator_reports::adoption::{PeriodReport, csv, html, markdown};
+
+const EXAMPLES: &str = "\
+Examples:
+  # last week
+  platform adoption report
+
+  platform adoption report --week 2026-W46 --no-names --format html > week.html
+  platform adoption report --quarter last --deployment-cost 1500 --format html \\
+      > quarter.html";
+
+/// `platform adoption report`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Report {
+    /// 2026-W51, a day in the week, this or last [default: last]
+    #[arg(long, value_name = "WEEK")]
+    week: Option<String>,
+    /// The page for leadership instead: 2026-Q4, a day in the quarter, this or last
+    #[arg(long, value_name = "QUARTER", conflicts_with = "week", num_args = 0..=1, default_missing_value = "last")]
+    quarter: Option<String>,
+    /// What one deployment by hand costs more, for the cost avoided in a quarter
+    #[arg(long, value_name = "AMOUNT", requires = "quarter", value_parser = parse::money_micro)]
+    deployment_cost: Option<u64>,
+    /// Leave out the names of people, to pass the report on
+    #[arg(long)]
+    no_names: bool,
+    /// Output format; without this option, a terminal shows the Markdown rendered [default: md]
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<Format>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    /// Markdown
+    Md,
+    /// One page with charts
+    Html,
+    /// For programs
+    Json,
+    /// For spreadsheets: a row for each week
+    Csv,
+}
+
+/// Prints the report of a week or a quarter.
+pub async fn run(client: &Client, printer: &Printer, args: Report) -> Outcome {
+    let query = [
+        ("week", args.week),
+        ("quarter", args.quarter),
+        ("names", args.no_names.then(|| "false".to_owned())),
+        (
+            "deployment_cost_micro",
+            args.deployment_cost.map(|micro| micro.to_string()),
+        ),
+    ];
+    let report: PeriodReport = client
+        .get(&with_query("/v1/adoption/report", &query))
+        .await?;
+    match args.format {
+        None => printer.result(&report, |paint| rendered(&markdown(&report), paint))?,
+        Some(Format::Md) => printer.result(&report, |_| markdown(&report))?,
+        Some(Format::Html) => printer.result(&report, |_| html(&report))?,
+        Some(Format::Json) => printer.document(&report)?,
+        Some(Format::Csv) => {
+            printer.result(&report, |_| csv(&report))?;
+            if report.incomplete {
+                printer.note(
+                    "warning: the database lacks records of this time, so the figures may be wrong",
+                );
+            }
+        }
+    }
+    Ok(exit::DONE)
+}

@@ -1,0 +1,34 @@
+//! `platform alerts`.
+
+use cli_client::Client;
+use cli_output::Printer;
+use cli_output::failure::{Outcome, exit};
+use cli_output::tables::plain;
+use platform_proto::http::AlertList;
+
+/// Alerts that other commands print below their own output.
+const MOST_MENTIONED: usize = 3;
+
+/// Lists the alerts.
+pub async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: AlertList = client.get("/v1/alerts").await?;
+    printer.result(&list, |paint| cli_views::alerts(&list.alerts, paint))?;
+    Ok(exit::DONE)
+}
+
+/// Tells of alerts where people look anyway. A coordinator of an earlier release has none.
+pub async fn mention(client: &Client, printer: &Printer) {
+    if printer.json {
+        return;
+    }
+    let Ok(AlertList { alerts }) = client.get("/v1/alerts").await else {
+        return;
+    };
+    for alert in alerts.iter().take(MOST_MENTIONED) {
+        let sign = printer.err.yellow("alert:");
+        printer.note(&format!("{sign} {}; {}", plain(&alert.message), alert.hint));
+    }
+    if alerts.len() > MOST_MENTIONED {
+        printer.note(&format!("all {} of them: platform alerts", alerts.len()));
+    }
+}

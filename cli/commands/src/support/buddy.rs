@@ -1,0 +1,74 @@
+//! `platform people buddy`.
+
+use clap::Args;
+use cli_client::{Client, escape};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{BuddyList, BuddyRequest};
+
+const EXAMPLES: &str = "\
+Examples:
+  # your buddy; for a platform administrator, everybody's
+  platform people buddy
+
+  # ben is given newcomers from now on
+  platform people buddy ben --volunteer
+
+  # eve is ana's buddy
+  platform people buddy ana --set eve
+
+Each new user gets one of the volunteers, who is notified when that user's first deployment fails.";
+
+/// `platform people buddy`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Buddy {
+    /// Only this user
+    #[arg(value_name = "USER")]
+    user: Option<String>,
+    /// Give the user this buddy
+    #[arg(long, value_name = "BUDDY", requires = "user", group = "change")]
+    set: Option<String>,
+    /// The user volunteers as a buddy for newcomers
+    #[arg(long, requires = "user", group = "change")]
+    volunteer: bool,
+    /// The user stops being a volunteer and a buddy; their newcomers get another
+    #[arg(long, requires = "user", group = "change")]
+    withdraw: bool,
+}
+
+/// Shows or changes buddies.
+pub async fn run(client: &Client, printer: &Printer, args: Buddy) -> Outcome {
+    let path = |list: &str| {
+        format!(
+            "/v1/{list}/{}",
+            escape(args.user.as_deref().unwrap_or_default())
+        )
+    };
+    let asked: Result<BuddyList, Failure> = match args.set.clone() {
+        Some(buddy) => {
+            client
+                .change(Method::PUT, &path("buddies"), &BuddyRequest { buddy })
+                .await
+        }
+        None if args.volunteer => client.change(Method::PUT, &path("volunteers"), &()).await,
+        None if args.withdraw => client.delete(&path("volunteers")).await,
+        None => client.get("/v1/buddies").await,
+    };
+    let mut list = asked?;
+    if let Some(user) = args
+        .user
+        .as_ref()
+        .filter(|_| !args.volunteer && !args.withdraw)
+    {
+        list.buddies
+            .retain(|pair| pair.user == *user || pair.buddy == *user);
+        list.volunteers.retain(|name| name == user);
+        list.waiting.retain(|name| name == user);
+    }
+    printer.result(&list, |paint| {
+        cli_views::buddies(&list, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}

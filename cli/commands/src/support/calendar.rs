@@ -1,0 +1,172 @@
+//! `platform calendar`, and the notice of its next event.
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use cli_client::{Client, parse};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit};
+use http::Method;
+use platform_proto::http::{
+    CalendarEntry, CalendarKind, CalendarList, CalendarNotice, CalendarView, NoticePlace,
+    NoticeRequest, Repeat,
+};
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  platform calendar add office-hours 'Ask us anything' --at 2027-01-12T14:00 \\
+      --repeat weekly --place 'room 4'
+  platform calendar add tip 'platform runs explain RUN says why a run waits'";
+
+const HOUR_MS: u64 = 3_600_000;
+/// The longest that the notice may delay the end of a command.
+const NOTICE_WITHIN: Duration = Duration::from_millis(500);
+
+/// `platform calendar`.
+#[derive(Debug, Subcommand)]
+pub enum Calendar {
+    /// List upcoming events
+    List {
+        /// Past events too
+        #[arg(long)]
+        all: bool,
+    },
+    /// Add a single or recurring event
+    Add(Add),
+    /// Remove an event and all its recurrences
+    Remove {
+        /// Its number in `platform calendar list`
+        #[arg(value_name = "ID")]
+        id: u64,
+        /// Say what would be removed, change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// `platform calendar add`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Add {
+    /// Kind of event
+    #[arg(value_name = "KIND", value_parser = one_of(&CalendarKind::ALL, CalendarKind::as_str))]
+    kind: CalendarKind,
+    /// Its title, or the text of a tip
+    #[arg(value_name = "TITLE")]
+    title: String,
+    /// First start, in the platform's time zone: 2027-01-12T14:00 [default for a tip: now]
+    #[arg(long, value_name = "WHEN")]
+    at: Option<String>,
+    /// How long it lasts [default: 1h; a tip is shown for 7d]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse::duration_ms)]
+    duration_ms: Option<u64>,
+    /// How often it repeats; monthly keeps the weekday, as in "second Tuesday"
+    #[arg(long, value_name = "RULE", value_parser = one_of(&Repeat::ALL, Repeat::as_str))]
+    repeat: Option<Repeat>,
+    /// Last day on which it repeats: 2027-06-30
+    #[arg(long, value_name = "DATE", requires = "repeat")]
+    until: Option<String>,
+    /// A room or a link
+    #[arg(long, value_name = "TEXT")]
+    place: Option<String>,
+}
+
+fn one_of<T: Copy + Send + Sync>(
+    all: &'static [T],
+    name: fn(T) -> &'static str,
+) -> impl TypedValueParser<Value = T> {
+    let names = PossibleValuesParser::new(all.iter().map(|value| name(*value)));
+    names.try_map(move |given| {
+        all.iter()
+            .copied()
+            .find(|value| name(*value) == given)
+            .ok_or("not a possible value")
+    })
+}
+
+impl Add {
+    fn entry(self) -> Result<CalendarEntry, Failure> {
+        let is_tip = self.kind == CalendarKind::Tip;
+        let start = self.at.or_else(|| is_tip.then(|| "now".to_owned()));
+        Ok(CalendarEntry {
+            kind: self.kind,
+            title: self.title,
+            place: self.place,
+            start: start.ok_or_else(|| {
+                Failure::usage("the event has no start").hint("add --at 2027-01-12T14:00")
+            })?,
+            duration_ms: self.duration_ms.unwrap_or(if is_tip {
+                7 * 24 * HOUR_MS
+            } else {
+                HOUR_MS
+            }),
+            repeat: self.repeat,
+            until: self.until,
+        })
+    }
+}
+
+/// Runs one of the subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Calendar) -> Outcome {
+    match verb {
+        Calendar::List { all } => {
+            let mut list: CalendarList = client.get("/v1/calendar").await?;
+            list.events.retain(|event| all || event.next.is_some());
+            printer.result(&list, |paint| cli_views::calendar(&list.events, paint))?;
+        }
+        Calendar::Add(add) => {
+            let event: CalendarView = client
+                .change(Method::POST, "/v1/calendar", &add.entry()?)
+                .await?;
+            printer.result(&event, |paint| {
+                cli_views::calendar(std::slice::from_ref(&event), paint)
+            })?;
+        }
+        Calendar::Remove { id, dry_run } => {
+            let list: CalendarList = client.get("/v1/calendar").await?;
+            let event = list
+                .events
+                .into_iter()
+                .find(|event| event.id == id)
+                .ok_or_else(|| {
+                    Failure::not_found(format!("the calendar has no event {id}"))
+                        .hint("see the events with: platform calendar list --all")
+                })?;
+            if !dry_run {
+                client
+                    .delete::<CalendarList>(&format!("/v1/calendar/{id}"))
+                    .await?;
+            }
+            printer.result(&event, |paint| {
+                cli_views::calendar(std::slice::from_ref(&event), paint)
+            })?;
+            printer.note(if dry_run {
+                "nothing was changed"
+            } else {
+                "removed"
+            });
+        }
+    }
+    Ok(exit::DONE)
+}
+
+/// Announces the next event, if the user has seen none in a terminal this week. Errors are ignored: the command has done
+/// its work.
+pub async fn announce(client: &Client, printer: &Printer) {
+    // Asking would use up the week's notice without showing it.
+    if printer.json || printer.quiet {
+        return;
+    }
+    let (client, request) = (
+        client.with_patience(Duration::ZERO),
+        NoticeRequest {
+            place: NoticePlace::Terminal,
+        },
+    );
+    let asking = client.change::<CalendarNotice>(Method::POST, "/v1/calendar/notice", &request);
+    if let Ok(Ok(CalendarNotice { event: Some(event) })) =
+        tokio::time::timeout(NOTICE_WITHIN, asking).await
+    {
+        printer.note(&cli_views::calendar_notice(&event, printer.err));
+    }
+}

@@ -1,0 +1,76 @@
+//! `platform friction`.
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, parse, time_zone, with_query};
+use cli_output::failure::{Outcome, exit};
+use cli_output::{Printer, amounts};
+use coordinator_reports::friction::FrictionReport;
+use http::Method;
+use platform_proto::http::{FrictionCounting, FromBooks};
+
+const EXAMPLES: &str = "\
+Examples:
+  # this month
+  platform friction
+
+  # the last 7 days, and whom to talk to
+  platform friction --since 7d --names";
+
+/// `platform friction`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub struct Friction {
+    #[command(subcommand)]
+    switch: Option<Switch>,
+    /// From when: 7d, 12h, 2026-11-01 [default: the start of the month]
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    since: Option<String>,
+    /// Until when [default: now]
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text, requires = "since")]
+    until: Option<String>,
+    /// Name the people
+    #[arg(long)]
+    names: bool,
+}
+
+#[derive(Debug, PartialEq, Subcommand)]
+enum Switch {
+    /// Stop collecting friction events on the whole platform
+    Off,
+    /// Resume collecting friction events
+    On,
+}
+
+/// Prints the report, or switches counting.
+pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome {
+    if let Some(switch) = args.switch {
+        let asked = FrictionCounting {
+            on: switch == Switch::On,
+        };
+        let counting: FrictionCounting = client
+            .change(Method::PUT, "/v1/friction/counting", &asked)
+            .await?;
+        printer.result(&counting, |_| match counting.on {
+            true => "friction is counted".to_owned(),
+            false => "friction is not counted; stored events stay until they expire".to_owned(),
+        })?;
+        return Ok(exit::DONE);
+    }
+    let mut query = Vec::new();
+    for (name, text) in [("since_us", &args.since), ("until_us", &args.until)] {
+        if let Some(text) = text {
+            let at_us = time_zone::moment_us(client, text, amounts::now_us()).await?;
+            query.push((name, Some(at_us.to_string())));
+        }
+    }
+    let report: FromBooks<FrictionReport> = client.get(&with_query("/v1/friction", &query)).await?;
+    let zone = time_zone::of_platform(client).await?;
+    let period = args
+        .since
+        .as_ref()
+        .map_or("this month", |_| "in this period");
+    printer.report(&report, |paint| {
+        cli_views::friction(&report.report, &zone, period, args.names, paint)
+    })?;
+    Ok(exit::DONE)
+}

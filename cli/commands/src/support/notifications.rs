@@ -1,0 +1,283 @@
+//! `platform notifications`.
+
+use clap::{ArgGroup, Args, Subcommand};
+use cli_client::{Client, escape, with_query};
+use cli_output::failure::{Failure, Outcome, exit, read_text};
+use cli_output::tables::plain;
+use cli_output::{Printer, amounts, terminal};
+use http::Method;
+use platform_proto::http::{
+    ChannelList, ChannelRequest, ChannelTest, ChannelView, MailServerRequest, NetworkRequest,
+    NotificationSettings,
+};
+use std::path::PathBuf;
+
+const CHANNELS: &str = "/v1/notifications/channels";
+const MAIL_SERVER: &str = "/v1/notifications/mail-server";
+
+/// `platform notifications`.
+#[derive(Debug, Subcommand)]
+pub enum Notifications {
+    /// Add a chat, e-mail or signed webhook channel
+    Add(Add),
+    /// List your channels with pending and failed deliveries
+    List {
+        /// Also those of other users (platform administrators)
+        #[arg(long)]
+        all: bool,
+    },
+    /// Send a test message and report whether it was accepted
+    Test(Named),
+    /// Remove a channel and its undelivered messages
+    Remove {
+        /// Which channel.
+        #[command(flatten)]
+        channel: Named,
+        /// Say what would be removed, change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Show the mail server and allowed networks (platform admins)
+    Settings,
+    /// Set the SMTP server for e-mail channels (platform admins)
+    MailServer(MailServer),
+    /// Allow webhooks to reach a private network (platform admins)
+    Allow {
+        /// Address or network: 10.2.0.7, 10.2.0.0/16
+        #[arg(value_name = "NETWORK")]
+        network: String,
+    },
+    /// Remove a network from the allowlist (platform admins)
+    Disallow {
+        /// Address or network, as `settings` lists it
+        #[arg(value_name = "NETWORK")]
+        network: String,
+    },
+}
+
+/// Names a channel.
+#[derive(Debug, Args)]
+pub struct Named {
+    /// Name of the channel
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// A channel of the platform team (platform administrators)
+    #[arg(long)]
+    team: bool,
+    /// A channel of another user (platform administrators)
+    #[arg(long, value_name = "USER@TENANT", conflicts_with = "team")]
+    owner: Option<String>,
+}
+
+impl Named {
+    fn owner(&self) -> Option<String> {
+        self.owner.clone().or(self.team.then(|| "team".to_owned()))
+    }
+
+    fn path(&self, action: &str) -> String {
+        let path = format!("{CHANNELS}/{}{action}", escape(&self.name));
+        with_query(&path, &[("owner", self.owner())])
+    }
+}
+
+/// `platform notifications add`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("destination").required(true)), override_usage = "\
+platform notifications add [OPTIONS]
+       <--slack <URL>|--email <ADDRESS>|--webhook <URL>> <NAME>", after_help = "\
+Examples:
+  # asks for the URL, and does not show it
+  platform notifications add chat --slack -
+
+  platform notifications add mail --email ana@example.com \\
+      --topics run-ended,drift
+  platform notifications add pager --team \\
+      --webhook https://ops.example.com/hook --secret-file hook.key \\
+      --topics node
+
+Topics: run-ended, budget, approval, drift, node, report, help, buddy.")]
+pub struct Add {
+    #[command(flatten)]
+    channel: Named,
+    /// Incoming webhook of Slack or a compatible chat; `-` reads it from standard input
+    #[arg(long, value_name = "URL", group = "destination")]
+    slack: Option<String>,
+    /// E-mail address
+    #[arg(long, value_name = "ADDRESS", group = "destination")]
+    email: Option<String>,
+    /// Webhook that gets signed JSON; `-` reads the URL from standard input
+    #[arg(
+        long,
+        value_name = "URL",
+        group = "destination",
+        requires = "secret_file"
+    )]
+    webhook: Option<String>,
+    // tests/released/surface.json has recorded `-base64` here and `--team` below as flags. Both must stay on the first
+    // line of their help.
+    /// File with the secret (openssl rand -base64 32) that signs webhook requests
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["slack", "email"])]
+    secret_file: Option<PathBuf>,
+    /// Topics to send [default: with --team all but run-ended and buddy, otherwise all but node and report]
+    #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Replace the destination and topics of this channel; it keeps what it has not delivered
+    #[arg(long)]
+    replace: bool,
+}
+
+/// `platform notifications mail-server`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  # asks for the password
+  platform notifications mail-server smtp.example.com --from ml@example.com \\
+      --user ml
+
+  platform notifications mail-server relay.example.com --from ml@example.com \\
+      --security none")]
+pub struct MailServer {
+    /// Host name or address
+    #[arg(value_name = "HOST", required_unless_present = "remove")]
+    host: Option<String>,
+    /// Sender: ml@example.com, or "ML platform <ml@example.com>"
+    #[arg(long, value_name = "ADDRESS", required_unless_present = "remove")]
+    from: Option<String>,
+    /// How the connection is encrypted
+    #[arg(long, value_name = "KIND", default_value = "starttls", value_parser = ["starttls", "tls", "none"])]
+    security: String,
+    /// Port [default: 587 with starttls, 465 with tls, 25 with none]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// User to log in as; the password is read from standard input
+    #[arg(long, value_name = "USER")]
+    user: Option<String>,
+    /// Remove the server; e-mail waits until there is one again
+    #[arg(long, conflicts_with_all = ["host", "from", "security", "port", "user"])]
+    remove: bool,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Notifications) -> Outcome {
+    let settings: NotificationSettings = match verb {
+        Notifications::Add(args) => return add(client, printer, args).await,
+        Notifications::List { all } => return list(client, printer, all).await,
+        Notifications::Test(channel) => return test(client, printer, &channel).await,
+        Notifications::Remove { channel, dry_run } => {
+            return remove(client, printer, &channel, dry_run).await;
+        }
+        Notifications::Settings => client.get("/v1/notifications/settings").await?,
+        Notifications::MailServer(args) => set_mail_server(client, printer, args).await?,
+        Notifications::Allow { network } => allow(client, network, true).await?,
+        Notifications::Disallow { network } => allow(client, network, false).await?,
+    };
+    printer.result(&settings, |_| cli_views::notification_settings(&settings))?;
+    Ok(exit::DONE)
+}
+
+async fn add(client: &Client, printer: &Printer, args: Add) -> Outcome {
+    let (kind, address) = match (args.slack, args.webhook) {
+        (Some(url), _) => ("slack", url),
+        (_, Some(url)) => ("webhook", url),
+        _ => ("email", args.email.unwrap_or_default()),
+    };
+    let request = ChannelRequest {
+        kind: kind.to_owned(),
+        address: match address.as_str() {
+            "-" => terminal::read_secret(printer, "address")?,
+            _ => address,
+        },
+        secret: args.secret_file.as_deref().map(read_text).transpose()?,
+        topics: args
+            .topics
+            .iter()
+            .map(|one| one.trim().to_owned())
+            .collect(),
+        replace: args.replace,
+    };
+    let path = args.channel.path("");
+    let channel: ChannelView = client.change(Method::PUT, &path, &request).await?;
+    let flag = match &args.channel.owner {
+        Some(_) => format!(" --owner {}", channel.owner),
+        None if args.channel.team => " --team".to_owned(),
+        None => String::new(),
+    };
+    printer.result(&channel, |_| {
+        let (name, topics, to) = (&channel.name, channel.topics.join(", "), plain(&channel.to));
+        format!(
+            "{name} sends {topics} to {to}\ntry it with: platform notifications test {name}{flag}\n"
+        )
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn list(client: &Client, printer: &Printer, all: bool) -> Outcome {
+    let list: ChannelList = client.get(&format!("{CHANNELS}?all={all}")).await?;
+    printer.result(&list, |paint| {
+        cli_views::channels(&list.channels, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn test(client: &Client, printer: &Printer, channel: &Named) -> Outcome {
+    let tested: ChannelTest = client
+        .change(Method::POST, &channel.path("/test"), &())
+        .await?;
+    if let Some(error) = &tested.error {
+        let mut failure = Failure::error(format!(
+            "the test message was not delivered: {}",
+            plain(error)
+        ));
+        failure.body.hint = tested.hint;
+        return Err(failure);
+    }
+    printer.result(&tested, |_| {
+        format!("{} has accepted the test message\n", channel.name)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn remove(client: &Client, printer: &Printer, channel: &Named, dry_run: bool) -> Outcome {
+    let (removed, verb): (ChannelView, _) = match dry_run {
+        true => (client.get(&channel.path("")).await?, "would be"),
+        false => (client.delete(&channel.path("")).await?, "was"),
+    };
+    printer.result(&removed, |_| {
+        format!(
+            "channel {} of {} {verb} removed; undelivered notifications: {}\n",
+            removed.name, removed.owner, removed.waiting
+        )
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn set_mail_server(
+    client: &Client,
+    printer: &Printer,
+    args: MailServer,
+) -> Result<NotificationSettings, Failure> {
+    let Some((host, from)) = args.host.zip(args.from).filter(|_| !args.remove) else {
+        return client.delete(MAIL_SERVER).await;
+    };
+    let ask = |user: &String| terminal::read_secret(printer, &format!("password of {user}"));
+    let request = MailServerRequest {
+        host,
+        port: args.port,
+        security: args.security,
+        from,
+        password: args.user.as_ref().map(ask).transpose()?,
+        user: args.user,
+    };
+    client.change(Method::PUT, MAIL_SERVER, &request).await
+}
+
+async fn allow(
+    client: &Client,
+    network: String,
+    allowed: bool,
+) -> Result<NotificationSettings, Failure> {
+    let request = NetworkRequest { network, allowed };
+    client
+        .change(Method::POST, "/v1/notifications/networks", &request)
+        .await
+}

@@ -1,0 +1,280 @@
+//! Reads a list of people as spreadsheets and personnel systems export it.
+
+use cli_output::failure::{Failure, on_path, read_text};
+use csv::StringRecord;
+use jiff::civil::Date;
+use platform_proto::http::PersonRow;
+use platform_spec::UserName;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// Far more than the largest directory takes.
+const LARGEST_FILE_BYTES: u64 = 16 << 20;
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// Rows within which the heading must come: exports often begin with a title.
+const HEADING_WITHIN: usize = 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Column {
+    User,
+    Name,
+    Email,
+    Team,
+    OsUsers,
+    Joined,
+    Left,
+}
+
+impl Column {
+    /// Letter case, spaces and punctuation of a heading do not matter.
+    fn named(heading: &str) -> Option<Self> {
+        let letters = heading.chars().filter(|letter| letter.is_alphanumeric());
+        Some(match letters.collect::<String>().to_lowercase().as_str() {
+            "user" | "username" | "login" => Self::User,
+            "name" | "fullname" | "displayname" => Self::Name,
+            "email" | "mail" | "emailaddress" | "workemail" => Self::Email,
+            "team" | "department" => Self::Team,
+            "osuser" | "osusers" | "unixuser" | "unixusers" => Self::OsUsers,
+            "joined" | "startdate" | "hiredate" => Self::Joined,
+            "left" | "enddate" | "terminationdate" => Self::Left,
+            _ => return None,
+        })
+    }
+
+    fn identifies(self) -> bool {
+        matches!(self, Self::User | Self::Email)
+    }
+}
+
+/// The content of a file.
+#[derive(Debug, PartialEq)]
+pub struct PeopleFile {
+    /// Each person once.
+    pub people: Vec<PersonRow>,
+    /// Headings that mean nothing here.
+    pub ignored: Vec<String>,
+}
+
+/// Reads a file. Errors name it.
+pub fn read(path: &Path) -> Result<PeopleFile, Failure> {
+    let bytes = path.metadata().map_err(on_path("read", path))?.len();
+    let parsed = match bytes > LARGEST_FILE_BYTES {
+        true => Err(Failure::usage(format!("it has {bytes} bytes"))
+            .allowed(format!("at most {} MiB", LARGEST_FILE_BYTES >> 20))),
+        false => parse(&read_text(path)?),
+    };
+    parsed.map_err(within(path.display().to_string()))
+}
+
+fn within(place: String) -> impl FnOnce(Failure) -> Failure {
+    move |mut failure| {
+        failure.body.message = format!("{place}: {}", failure.body.message);
+        failure
+    }
+}
+
+/// The rows that are not empty, each with its line.
+fn rows(text: &str, separator: u8) -> impl Iterator<Item = (u64, StringRecord)> {
+    let mut builder = csv::ReaderBuilder::new();
+    builder
+        .delimiter(separator)
+        .has_headers(false)
+        .flexible(true)
+        .trim(csv::Trim::All);
+    // Text in memory with rows of any length gives no errors.
+    let rows = builder
+        .from_reader(text.as_bytes())
+        .into_records()
+        .flatten();
+    let rows = rows.filter(|row| row.iter().any(|cell| !cell.is_empty()));
+    rows.map(|row| (row.position().map_or(0, csv::Position::line), row))
+}
+
+/// The separator and the row with the most known headings; of equal ones the first.
+fn find_heading(text: &str) -> Option<(u8, usize)> {
+    let candidates = SEPARATORS.into_iter().flat_map(|separator| {
+        let rows = rows(text, separator).take(HEADING_WITHIN).enumerate();
+        rows.filter_map(move |(index, (_, row))| {
+            let known: Vec<Column> = row.iter().filter_map(Column::named).collect();
+            let is_heading = known.iter().any(|column| column.identifies());
+            is_heading.then_some((std::cmp::Reverse(known.len()), index, separator))
+        })
+    });
+    let best = candidates.min_by_key(|(known, index, _)| (*known, *index));
+    best.map(|(_, index, separator)| (separator, index))
+}
+
+fn parse(text: &str) -> Result<PeopleFile, Failure> {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let no_heading = || {
+        Failure::usage("no heading has the column user or email")
+            .allowed("CSV with columns of: user, name, email, team, os_users, joined, left")
+    };
+    let (separator, index) = find_heading(&text).ok_or_else(no_heading)?;
+    let mut rows = rows(&text, separator).skip(index);
+    let (_, heading) = rows.next().ok_or_else(no_heading)?;
+    let (mut columns, mut ignored) = (BTreeMap::new(), Vec::new());
+    for (place, title) in heading
+        .iter()
+        .enumerate()
+        .filter(|(_, title)| !title.is_empty())
+    {
+        match Column::named(title).map(|column| columns.insert(column, place)) {
+            None => ignored.push(title.to_owned()),
+            Some(None) => {}
+            Some(Some(other)) => {
+                let message = format!(
+                    "the columns {:?} and {title:?} mean the same",
+                    &heading[other]
+                );
+                return Err(Failure::usage(message).hint("rename or remove one of them"));
+            }
+        }
+    }
+    let mut people: BTreeMap<String, (u64, PersonRow)> = BTreeMap::new();
+    for (line, row) in rows.filter(|(_, row)| *row != heading) {
+        let person =
+            person(&row, &columns, heading.len()).map_err(within(format!("line {line}")))?;
+        match people.get(&person.user) {
+            Some((first, known)) if *known != person => {
+                let message = format!(
+                    "lines {first} and {line} say different things about {}",
+                    person.user
+                );
+                return Err(Failure::usage(message)
+                    .hint("give each person one row, and a user name of their own"));
+            }
+            _ => people.insert(person.user.clone(), (line, person)),
+        };
+    }
+    if people.is_empty() {
+        return Err(Failure::usage("there is nobody below the heading"));
+    }
+    let people = people.into_values().map(|(_, person)| person).collect();
+    Ok(PeopleFile { people, ignored })
+}
+
+fn person(
+    row: &StringRecord,
+    columns: &BTreeMap<Column, usize>,
+    width: usize,
+) -> Result<PersonRow, Failure> {
+    if row.iter().skip(width).any(|cell| !cell.is_empty()) {
+        return Err(
+            Failure::usage(format!("the row has more cells than the heading's {width}"))
+                .hint("put quotes around a cell that contains the separator"),
+        );
+    }
+    // A quote that is never closed would take all rows below it into one cell.
+    if columns
+        .values()
+        .any(|place| row.get(*place).is_some_and(|cell| cell.contains('\n')))
+    {
+        return Err(
+            Failure::usage("a cell has several lines").hint("look for a quote that is not closed")
+        );
+    }
+    let cell = |column| {
+        columns
+            .get(&column)
+            .and_then(|place| row.get(*place))
+            .filter(|cell| !cell.is_empty())
+    };
+    let text = |column| cell(column).map(str::to_owned);
+    let user = cell(Column::User).or(cell(Column::Email));
+    let user = user.ok_or_else(|| Failure::usage("the row has neither user nor email"))?;
+    let user = user.split('@').next().unwrap_or(user).to_lowercase();
+    UserName::new(&user)
+        .map_err(|error| Failure::usage(error.to_string()).allowed(error.allowed))?;
+    let os_users = cell(Column::OsUsers)
+        .unwrap_or_default()
+        .split([' ', ',', ';', '|']);
+    Ok(PersonRow {
+        user,
+        name: text(Column::Name),
+        email: text(Column::Email),
+        team: text(Column::Team),
+        os_users: os_users
+            .filter(|name| !name.is_empty())
+            .map(str::to_owned)
+            .collect(),
+        joined: cell(Column::Joined).map(date).transpose()?,
+        left: cell(Column::Left).map(date).transpose()?,
+    })
+}
+
+/// Only forms with one meaning: 01/02/2026 is refused. A time of day is dropped.
+fn date(text: &str) -> Result<String, Failure> {
+    let day = text.split(['T', ' ']).next().unwrap_or(text);
+    let formats = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"].into_iter();
+    let mut dates = formats.filter_map(|format| Date::strptime(format, day).ok());
+    let date = dates.find(|date| date.year() >= 1900);
+    date.map(|date| date.to_string()).ok_or_else(|| {
+        Failure::usage(format!(
+            "{text:?} is not a date, or its order of day and month is not certain"
+        ))
+        .allowed("2026-11-02, 2026/11/02 or 02.11.2026")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_as_people_save_them_read_alike() {
+        let expected = PersonRow {
+            user: "eng-07".to_owned(),
+            team: Some("search, ads".to_owned()),
+            os_users: vec!["e07".to_owned(), "Eng07".to_owned()],
+            joined: Some("2026-03-02".to_owned()),
+            ..PersonRow::default()
+        };
+        for text in [
+            "user,team,os_users,joined\neng-07,\"search, ads\",e07 Eng07,2026-03-02",
+            "sep=;\r\nUser Name;Department;OS users;Start date\r\n;;;\r\nENG-07;search, ads;e07,Eng07;2.3.2026\r\n",
+            "Engineers\r\rjoined\tlogin\tteam\tos_user\t\r2026/03/02 00:00\t eng-07 \tsearch, ads\te07;Eng07\t\r",
+        ] {
+            assert_eq!(
+                parse(text).unwrap().people,
+                std::slice::from_ref(&expected),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_address_gives_the_user_name_and_other_columns_are_named() {
+        let file = parse("E-Mail,Salary\nEng-07@example.com,1\nEng-07@example.com,1\n").unwrap();
+        assert_eq!(
+            (file.people.len(), file.people[0].user.as_str()),
+            (1, "eng-07")
+        );
+        assert_eq!(file.ignored, ["Salary"]);
+    }
+
+    #[test]
+    fn what_could_be_misread_is_refused_with_its_line() {
+        for (text, message) in [
+            ("eng-01\neng-02\n", "no heading"),
+            ("user\n\n", "nobody below"),
+            ("user,login\na,b\n", "mean the same"),
+            (
+                "user,joined\na,01/02/2026\n",
+                "line 2: \"01/02/2026\" is not a date",
+            ),
+            ("user,joined\na,01.02.26\n", "is not a date"),
+            ("user,team\na,x\nb,y,z\n", "line 3: the row has more cells"),
+            (
+                "user,team\na,\"x\nb,y\n",
+                "line 2: a cell has several lines",
+            ),
+            ("user,team\r\na,x\r\n,y\r\n", "line 3: the row has neither"),
+            ("user\neng 07\n", "line 2: user \"eng 07\" is not valid"),
+            ("email\na@one.example\na@two.example\n", "lines 2 and 3"),
+        ] {
+            let refused = parse(text).unwrap_err().body.message;
+            assert!(refused.contains(message), "{text:?}: {refused}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! `platform people`: the directory of engineers, which is the denominator of user adoption.
+
+mod file;
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, escape, with_query};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
+use http::Method;
+use platform_proto::http::{
+    AccessRevoked, PeopleImport, PeopleImported, PersonList, PersonRecord, PersonView,
+};
+use std::path::PathBuf;
+
+const IMPORT_HELP: &str = "\
+The file is CSV with a heading. It needs the column user or email; the others are optional:
+  user,name,email,team,os_users,joined,left
+  eng-07,,eng-07@example.com,search,e07 eng07,2026-03-02,
+
+The first import counts for past weeks too. Later ones take effect from now on.
+
+Examples:
+  platform people import people.csv
+
+  # see who would stop counting
+  platform people import people.csv --replace --dry-run";
+
+/// `platform people`.
+#[derive(Debug, Subcommand)]
+pub enum People {
+    /// Add or update engineers from a CSV file
+    Import(Import),
+    /// List the engineers who were imported or used single sign-on
+    List {
+        /// Also people who do not count now
+        #[arg(long)]
+        all: bool,
+    },
+    /// Show the data that reports hold about you or another person
+    Show {
+        /// Another person; for platform administrators [default: you]
+        #[arg(value_name = "USER")]
+        user: Option<String>,
+    },
+    /// Remove a person from the directory, and optionally revoke their access
+    Remove(Remove),
+    /// Show and assign onboarding buddies
+    Buddy(super::buddy::Buddy),
+}
+
+/// `platform people import`.
+#[derive(Debug, Args)]
+#[command(after_help = IMPORT_HELP)]
+pub struct Import {
+    /// CSV file
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Stop counting everybody who was imported earlier and is not in the file
+    #[arg(long)]
+    replace: bool,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// `platform people remove`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  # somebody leaves: see what would end, then end it
+  platform people remove lea --revoke-access --dry-run
+  platform people remove lea --revoke-access
+
+  # only stop counting them as an engineer
+  platform people remove lea")]
+pub struct Remove {
+    /// User name
+    #[arg(value_name = "USER")]
+    user: String,
+    /// Revoke their tokens, sessions and invitations, and pause their schedules
+    #[arg(long)]
+    revoke_access: bool,
+    /// Their tenant, if several have a user of this name
+    #[arg(long, value_name = "TENANT", requires = "revoke_access")]
+    tenant: Option<String>,
+    /// Erase the imported entry, which takes the person out of past reports too
+    #[arg(long)]
+    forget: bool,
+    /// Show what would happen, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: People) -> Outcome {
+    match verb {
+        People::Import(args) => import(client, printer, args).await,
+        People::List { all } => list(client, printer, all).await,
+        People::Show { user } => show(client, printer, user).await,
+        People::Remove(args) if args.revoke_access => revoke_access(client, printer, args).await,
+        People::Remove(args) => remove(client, printer, args).await,
+        People::Buddy(args) => super::buddy::run(client, printer, args).await,
+    }
+}
+
+async fn import(client: &Client, printer: &Printer, args: Import) -> Outcome {
+    let read = file::read(&args.file)?;
+    if !read.ignored.is_empty() {
+        printer.note(&format!("ignored columns: {:?}", read.ignored));
+    }
+    let request = PeopleImport {
+        people: read.people,
+        replace: args.replace,
+        dry_run: args.dry_run,
+    };
+    let imported: PeopleImported = client.change(Method::POST, "/v1/people", &request).await?;
+    printer.result(&imported, |_| {
+        cli_views::people_imported(&imported, request.people.len())
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn list(client: &Client, printer: &Printer, all: bool) -> Outcome {
+    let mut list: PersonList = client.get("/v1/people").await?;
+    list.people.retain(|person| all || person.counts);
+    printer.result(&list, |paint| cli_views::people(&list, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, user: Option<String>) -> Outcome {
+    let path = match user {
+        Some(user) => format!("/v1/people/{}", escape(&user)),
+        None => "/v1/whoami/record".to_owned(),
+    };
+    let record: PersonRecord = client.get(&path).await?;
+    printer.result(&record, |_| cli_views::person_record(&record))?;
+    Ok(exit::DONE)
+}
+
+async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outcome {
+    let query = [
+        ("tenant", args.tenant.clone()),
+        ("dry_run", Some(args.dry_run.to_string())),
+    ];
+    let path = with_query(&format!("/v1/people/{}/access", escape(&args.user)), &query);
+    let revoked: AccessRevoked = client.delete(&path).await?;
+    printer.result(&revoked, |paint| {
+        cli_views::access_revoked(&revoked, amounts::now_us(), paint)
+    })?;
+    match remove_entry(client, &args).await {
+        Ok((_, done)) => printer.note(&done),
+        Err(failure) if failure.exit == exit::NOT_FOUND => {}
+        Err(failure) if failure.body.code == "forbidden" && !args.forget => {
+            printer.note(
+                "the directory of engineers is unchanged: only platform administrators edit it",
+            );
+        }
+        Err(failure) => return Err(failure),
+    }
+    Ok(exit::DONE)
+}
+
+async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
+    let hint = format!(
+        "their access is unchanged; end it with: platform people remove {} --revoke-access",
+        args.user
+    );
+    let (person, done) = match remove_entry(client, &args).await {
+        Err(failure)
+            if !args.forget
+                && (failure.exit == exit::NOT_FOUND || failure.body.code == "forbidden") =>
+        {
+            return Err(failure.hint(hint));
+        }
+        result => result?,
+    };
+    printer.result(&person, |_| format!("{done}\n"))?;
+    printer.note(&hint);
+    Ok(exit::DONE)
+}
+
+/// Removes the person from the directory. Returns their entry, and a sentence about the result.
+async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, String), Failure> {
+    let query = [
+        ("forget", Some(args.forget.to_string())),
+        ("dry_run", Some(args.dry_run.to_string())),
+    ];
+    let path = with_query(&format!("/v1/people/{}", escape(&args.user)), &query);
+    let person: PersonView = client.delete(&path).await?;
+    let done = match (args.forget, args.dry_run) {
+        (true, true) => "would be erased from the directory; nothing was changed",
+        (true, false) => "is erased from the directory",
+        (false, true) => "would stop counting as an engineer; nothing was changed",
+        (false, false) => "no longer counts as an engineer; past weeks stay as they were",
+    };
+    Ok((person, format!("{} {done}", args.user)))
+}

@@ -1,0 +1,91 @@
+//! The manifest of an imported model: the fields that the SDK writes when it saves one.
+
+use cli_project::detect::{Candidate, Plan};
+use serde_json::{Map, Value, json};
+
+/// The name of the file.
+pub const FILE: &str = "manifest.json";
+
+/// What differs with every registration.
+#[derive(Debug, Clone)]
+pub struct Registration {
+    /// Name of the model.
+    pub name: String,
+    /// Run that registers it.
+    pub run: String,
+    /// Tells this registration from every other one, also from one of the same bytes.
+    pub id: String,
+    /// When.
+    pub created_us: u64,
+}
+
+/// The manifest of a model that came without one.
+pub fn of(chosen: &Candidate, plan: &Plan, requirements: Vec<String>) -> Map<String, Value> {
+    let mut manifest = fields(json!({
+        "manifest_version": 1,
+        "framework": chosen.framework.name(),
+        "class": plan.class,
+        "format": plan.format,
+        "path": plan.path,
+        "loads_code": plan.loads_code,
+        "python": null,
+        "versions": plan.versions,
+        "requirements": requirements,
+        "signature": null,
+        "example": null,
+        "sdk": env!("CARGO_PKG_VERSION"),
+    }));
+    if let Some(module) = &plan.module {
+        manifest.insert("module".to_owned(), json!(module));
+    }
+    if let Some(pipeline) = plan.pipeline {
+        manifest.insert("pipeline".to_owned(), json!(pipeline));
+    }
+    if !plan.sources.is_empty() {
+        let source = |(module, path): &(String, String)| json!({"module": module, "path": path});
+        let sources: Vec<Value> = plan.sources.iter().map(source).collect();
+        manifest.insert("sources".to_owned(), json!(sources));
+    }
+    manifest
+}
+
+/// The manifest that the SDK wrote when it saved the model, if this is one.
+pub fn of_sdk(text: &[u8]) -> Option<Map<String, Value>> {
+    let Ok(Value::Object(manifest)) = serde_json::from_slice(text) else {
+        return None;
+    };
+    let is_text = |key: &str| manifest.get(key).is_some_and(Value::is_string);
+    let is_ours = manifest.get("manifest_version").is_some_and(Value::is_u64);
+    (is_ours && is_text("framework") && is_text("format")).then_some(manifest)
+}
+
+/// The same for this registration.
+pub fn registered(
+    mut manifest: Map<String, Value>,
+    registration: &Registration,
+) -> Map<String, Value> {
+    manifest.extend(fields(json!({
+        "name": registration.name,
+        "run": registration.run,
+        "id": registration.id,
+        "created_us": registration.created_us,
+    })));
+    manifest
+}
+
+/// Lines of a requirements file for what a model is seen to need. Only what a pickle was written by is
+/// pinned: other releases of scikit-learn may not read it.
+pub fn requirements(plan: &Plan) -> Vec<String> {
+    let line = |package: &&'static str| match plan.versions.get(package) {
+        Some(version) if *package == "scikit-learn" => format!("{package}=={version}"),
+        _ => (*package).to_owned(),
+    };
+    plan.packages.iter().map(line).collect()
+}
+
+fn fields(value: Value) -> Map<String, Value> {
+    match value {
+        Value::Object(fields) => fields,
+        _ => Map::new(),
+    }
+}

@@ -1,0 +1,358 @@
+//! `platform models import`: registers a folder that was saved without the SDK as the next version of a
+//! model.
+//!
+//! It travels as the SDK's own registrations do from a laptop: the files first, each by its content, then
+//! the record of a run outside the platform. So nothing is registered whose bytes are not there, and a
+//! second try sends only what is missing.
+
+mod folder;
+mod manifest;
+mod requirements;
+
+use clap::Args;
+use cli_client::checksum::hash;
+use cli_client::{Client, Global, Payload, escape, random_hex};
+use cli_output::failure::{Failure, Outcome, exit, not_text, on_path};
+use cli_output::{Printer, amounts};
+use cli_project::detect::{self, Candidate, Framework};
+use cli_views::registry::{self, Told};
+use folder::Found;
+use manifest::Registration;
+use platform_proto::http::{JournalAnswer, ModelView, RecordResult, Whoami};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// `platform models import`.
+#[derive(Debug, Args)]
+pub struct Import {
+    /// Folder of the model, or its one file
+    #[arg(value_name = "DIR")]
+    pub folder: PathBuf,
+    /// Name to register it under
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// What it is, where its files leave that open: pytorch, tensorflow, sklearn, …
+    #[arg(long, value_name = "FRAMEWORK", value_parser = framework)]
+    pub framework: Option<Framework>,
+    /// Say what would be registered, send nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// Which record of the journal registers the model.
+const MODEL_RECORD: u64 = 2;
+/// What the store takes at once.
+const LARGEST_JOURNAL_BYTES: usize = 4 << 20;
+
+/// What would be registered, known without a server.
+#[derive(Debug)]
+struct Prepared {
+    name: String,
+    files: Vec<Found>,
+    manifest: Map<String, Value>,
+    told: Told,
+}
+
+/// `platform models import`. What is wrong with the folder is said before a server is looked for.
+pub async fn run(global: &Global, printer: &Printer, args: Import) -> Outcome {
+    let prepared = prepare(&args.folder, &args.name, args.framework)?;
+    let client = match args.dry_run {
+        true => None,
+        false => Some(global.client()?),
+    };
+    import(client.as_ref(), printer, prepared).await
+}
+
+/// Looks at a folder and says what it is, or why it cannot be served.
+fn prepare(folder: &Path, name: &str, asked: Option<Framework>) -> Result<Prepared, Failure> {
+    if !platform_spec::is_name(name) {
+        return Err(Failure::usage(format!("{name:?} is not a name of a model")).allowed(
+            "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
+        ));
+    }
+    let files = folder::look(folder)?;
+    let read = |path: &str| {
+        let found = files.iter().find(|file| file.seen.path == path);
+        let read = |file: &Found| std::fs::read(&file.place).map_err(on_path("read", &file.place));
+        found.map(read).transpose()
+    };
+    let size_bytes = files.iter().map(|file| file.seen.size_bytes).sum();
+    let told = |manifest: &Map<String, Value>, reason: &str| Told {
+        model: name.to_owned(),
+        version: None,
+        framework: text(manifest, "framework").unwrap_or_default(),
+        reason: reason.to_owned(),
+        class: text(manifest, "class"),
+        requirements: serde_json::from_value(manifest["requirements"].clone()).unwrap_or_default(),
+        files: files.len(),
+        size_bytes,
+        others: Vec::new(),
+        unknown_modules: Vec::new(),
+    };
+    if let Some(written) = read(manifest::FILE)? {
+        let Some(manifest) = manifest::of_sdk(&written) else {
+            return Err(Failure::usage(
+                "the folder has a manifest.json that the SDK did not write, and its own would take its place",
+            )
+            .hint("give that file another name"));
+        };
+        let framework = text(&manifest, "framework").unwrap_or_default();
+        if let Some(asked) = asked.filter(|asked| asked.name() != framework) {
+            return Err(Failure::usage(format!(
+                "the SDK saved this as a model of {framework}, not of {}",
+                asked.name()
+            ))
+            .hint("leave --framework out"));
+        }
+        let told = told(&manifest, "the SDK saved it, with a manifest");
+        return Ok(Prepared {
+            name: name.to_owned(),
+            files,
+            manifest,
+            told,
+        });
+    }
+    let seen: Vec<detect::Seen> = files.iter().map(|file| file.seen.clone()).collect();
+    let (chosen, others) = detect::choose(&seen, asked)?;
+    let plan = chosen
+        .plan
+        .clone()
+        .map_err(|unusable| Failure::usage(unusable.why))?;
+    let written = read("requirements.txt")?;
+    let has_requirements = written.is_some();
+    let requirements = match written {
+        Some(written) => {
+            let written =
+                agent::text::decode_requirements(&written).map_err(not_text("requirements.txt"))?;
+            requirements::read(&written)?
+        }
+        None => manifest::requirements(&plan),
+    };
+    let manifest = manifest::of(&chosen, &plan, requirements);
+    let mut told = told(&manifest, &chosen.reason);
+    let other = |other: &Candidate| format!("{} ({})", other.reason, other.framework.name());
+    told.others = others.iter().map(other).collect();
+    if !has_requirements {
+        told.unknown_modules = plan.unknown_modules.into_iter().collect();
+    }
+    Ok(Prepared {
+        name: name.to_owned(),
+        files,
+        manifest,
+        told,
+    })
+}
+
+fn text(manifest: &Map<String, Value>, key: &str) -> Option<String> {
+    manifest.get(key)?.as_str().map(str::to_owned)
+}
+
+/// Registers what was prepared; without a client it only says what that is.
+async fn import(client: Option<&Client>, printer: &Printer, prepared: Prepared) -> Outcome {
+    let Prepared {
+        name,
+        files,
+        manifest,
+        mut told,
+    } = prepared;
+    if let Some(client) = client {
+        check_owner(client, &name).await?;
+        let registration = Registration {
+            name,
+            run: local_run()?,
+            id: random_hex(16)?,
+            created_us: amounts::now_us(),
+        };
+        let manifest = manifest::registered(manifest, &registration);
+        let bytes = serde_json::to_vec_pretty(&manifest)
+            .map_err(|error| Failure::error(format!("cannot write the manifest: {error}")))?;
+        let addressed = address(printer, files)?;
+        let own = Addressed {
+            path: manifest::FILE.to_owned(),
+            sha256: hex::encode(Sha256::digest(&bytes)),
+            size_bytes: bytes.len() as u64,
+        };
+        let listed: Vec<&Addressed> = addressed
+            .iter()
+            .map(|(_, file)| file)
+            .chain([&own])
+            .collect();
+        let lines = journal(&registration, &manifest, &listed)?;
+        send(client, printer, &addressed).await?;
+        let payload = Payload::Memory {
+            media: "application/octet-stream",
+            bytes: bytes.into(),
+        };
+        client.put_blob(&own.sha256, payload).await?;
+        told.version = Some(record(client, &registration, lines).await?);
+    }
+    printer.result(&told, |_| registry::imported(&told))?;
+    if told.version.is_none() {
+        printer.note("nothing was registered");
+    }
+    Ok(exit::DONE)
+}
+
+/// Says before any upload what the server would say after it.
+async fn check_owner(client: &Client, name: &str) -> Result<(), Failure> {
+    let path = format!("/v1/models/{}", escape(name));
+    let owner = match client.get::<ModelView>(&path).await {
+        Ok(model) => model.tenant,
+        Err(failure) if failure.exit == exit::NOT_FOUND => return Ok(()),
+        Err(failure) => return Err(failure),
+    };
+    let caller: Whoami = client.get("/v1/whoami").await?;
+    if owner.is_empty() || owner == caller.tenant {
+        return Ok(());
+    }
+    Err(Failure::forbidden(format!(
+        "model {name:?} belongs to tenant {owner}, and only its members add versions"
+    ))
+    .hint(format!(
+        "import it under another name, such as {name}-{}",
+        caller.tenant
+    )))
+}
+
+/// A file by its content.
+#[derive(Debug, Clone, Serialize)]
+struct Addressed {
+    path: String,
+    sha256: String,
+    size_bytes: u64,
+}
+
+/// Reads every file but a manifest, whose place ours takes.
+fn address(printer: &Printer, files: Vec<Found>) -> Result<Vec<(PathBuf, Addressed)>, Failure> {
+    let total = files.iter().map(|file| file.seen.size_bytes).sum();
+    let bar = printer.byte_bar(total, "reading");
+    let mut addressed = Vec::new();
+    for file in files
+        .into_iter()
+        .filter(|file| file.seen.path != manifest::FILE)
+    {
+        let (sha256, size_bytes) = hash(&file.place, |read| bar.inc(read))?;
+        let path = file.seen.path;
+        addressed.push((
+            file.place,
+            Addressed {
+                path,
+                sha256,
+                size_bytes,
+            },
+        ));
+    }
+    bar.finish_and_clear();
+    Ok(addressed)
+}
+
+/// Stores what the platform does not have yet.
+async fn send(
+    client: &Client,
+    printer: &Printer,
+    files: &[(PathBuf, Addressed)],
+) -> Result<(), Failure> {
+    let mut missing = Vec::new();
+    for (place, file) in files {
+        if !client.has_blob(&file.sha256).await? {
+            missing.push((place, file));
+        }
+    }
+    let total = missing.iter().map(|(_, file)| file.size_bytes).sum();
+    let bar = printer.byte_bar(total, "sending");
+    for (place, file) in missing {
+        let (moving, before) = (bar.clone(), bar.position());
+        let payload = Payload::File {
+            file: Arc::new(File::open(place).map_err(on_path("read", place))?),
+            size_bytes: file.size_bytes,
+            progress: Arc::new(move |sent| moving.set_position(before + sent)),
+        };
+        client.put_blob(&file.sha256, payload).await?;
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+/// The journal of a run outside the platform that does nothing but register the model.
+fn journal(
+    registration: &Registration,
+    manifest: &Map<String, Value>,
+    files: &[&Addressed],
+) -> Result<String, Failure> {
+    let now_us = registration.created_us;
+    let records = [
+        json!({
+            "s": 1, "k": "open", "name": format!("import {}", registration.name), "tags": {},
+            "parent": null, "started_us": now_us,
+            "context": {"script": "platform models import", "sdk": env!("CARGO_PKG_VERSION")},
+        }),
+        json!({
+            "s": MODEL_RECORD, "k": "model", "name": registration.name,
+            "framework": manifest["framework"], "manifest": manifest, "files": files,
+        }),
+        json!({"s": 3, "k": "close", "status": "finished", "error": null, "ended_us": now_us}),
+    ];
+    let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
+    if lines.len() > LARGEST_JOURNAL_BYTES {
+        return Err(Failure::usage(format!(
+            "the names of {} files and the manifest have {}",
+            files.len(),
+            amounts::bytes(lines.len() as u64)
+        ))
+        .allowed(amounts::bytes(LARGEST_JOURNAL_BYTES as u64))
+        .hint("name the folder of the model alone"));
+    }
+    Ok(lines)
+}
+
+/// Sends the journal, and answers the version that the model became.
+async fn record(
+    client: &Client,
+    registration: &Registration,
+    lines: String,
+) -> Result<u64, Failure> {
+    let path = format!(
+        "/v1/tracking/{}/journal?writer=w-{}",
+        registration.run,
+        random_hex(8)?
+    );
+    let answer: JournalAnswer = client
+        .post_bytes(&path, "application/x-ndjson", lines.into())
+        .await?;
+    let is_of_model = |result: &RecordResult| result.sequence == MODEL_RECORD;
+    let result = answer.results.into_iter().find(is_of_model);
+    match result.map(|result| (result.version, result.error)) {
+        Some((Some(version), _)) => Ok(version),
+        Some((None, Some(error))) => Err(Failure::error(error)),
+        _ => Err(
+            Failure::error("the platform took the model and named no version")
+                .hint(format!("platform models show {}", registration.name)),
+        ),
+    }
+}
+
+/// An id for a run outside the platform, as the SDK makes them: in the order of time, and unique without
+/// asking anybody.
+fn local_run() -> Result<String, Failure> {
+    const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
+    let mut random = [0; 16];
+    getrandom::fill(&mut random[6..])
+        .map_err(|error| Failure::error(format!("no randomness from the system: {error}")))?;
+    let number = u128::from_be_bytes(random) | u128::from(amounts::now_us() / 1_000) << 80;
+    let digit = |place: u32| char::from(DIGITS[(number >> (5 * place)) as usize & 31]);
+    Ok(format!(
+        "local-{}",
+        (0..26).rev().map(digit).collect::<String>()
+    ))
+}
+
+/// A framework, by any of its names.
+pub fn framework(text: &str) -> Result<Framework, Failure> {
+    Framework::parse(&text.to_ascii_lowercase()).ok_or_else(|| {
+        Failure::usage(format!("`{text}` is not a framework")).allowed(Framework::names())
+    })
+}

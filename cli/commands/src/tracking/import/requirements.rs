@@ -1,0 +1,75 @@
+//! `requirements.txt` as a model's manifest has it: one package a line, that any node can install.
+
+use cli_output::failure::Failure;
+
+/// Lines of a requirements file, without comments. What only this machine can install is refused.
+pub fn read(text: &str) -> Result<Vec<String>, Failure> {
+    let joined = text.replace("\\\r\n", " ").replace("\\\n", " ");
+    let mut lines = Vec::new();
+    for line in joined.lines() {
+        // A `#` within an address is a part of it.
+        let line = match line.find(" #") {
+            Some(comment) => &line[..comment],
+            None => line,
+        };
+        let line = line.trim();
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        if let Some(why) = is_of_this_machine(line) {
+            return Err(
+                Failure::usage(format!("requirements.txt says {line:?}, which {why}"))
+                    .allowed("packages of an index, as in scikit-learn==1.5.2")
+                    .hint("write down what it stands for: pip freeze > requirements.txt"),
+            );
+        }
+        lines.push(line.to_owned());
+    }
+    Ok(lines)
+}
+
+fn is_of_this_machine(line: &str) -> Option<&'static str> {
+    let option = line.split([' ', '=']).next().unwrap_or_default();
+    match option {
+        "-r" | "--requirement" | "-c" | "--constraint" => Some("names another file"),
+        "-e" | "--editable" => Some("names a folder of this machine"),
+        _ if line.starts_with(['.', '/']) || line.contains("file:") => {
+            Some("names a file of this machine")
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packages_are_taken_as_they_are_written() {
+        let text = "# what it needs\nnumpy==1.26.4  # pinned\r\n\n--extra-index-url https://index/simple\n\
+                    torch==2.4.0 \\\n    --hash=sha256:ab\ngit+https://host/x.git#egg=x\n";
+        assert_eq!(
+            read(text).unwrap(),
+            [
+                "numpy==1.26.4",
+                "--extra-index-url https://index/simple",
+                "torch==2.4.0      --hash=sha256:ab",
+                "git+https://host/x.git#egg=x",
+            ]
+        );
+    }
+
+    #[test]
+    fn what_no_node_can_install_is_refused() {
+        for line in [
+            "-r base.txt",
+            "-e .",
+            "./wheels/x.whl",
+            "x @ file:///tmp/x.whl",
+            "-c c.txt",
+        ] {
+            let refused = read(&format!("numpy\n{line}\n")).expect_err(line);
+            assert!(refused.body.message.contains(line), "{refused}");
+        }
+    }
+}

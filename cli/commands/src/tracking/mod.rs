@@ -1,0 +1,5 @@
+//! Commands for the model registry.
+
+mod import;
+pub mod models;
+mod versions;

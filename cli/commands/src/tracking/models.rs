@@ -1,0 +1,89 @@
+//! `platform models`.
+
+use super::import::{self, Import};
+use super::versions::{self, Two};
+use clap::Subcommand;
+use cli_client::{Client, Global, escape, with_query};
+use cli_output::failure::{Outcome, exit};
+use cli_output::{Printer, amounts};
+use platform_proto::http::{FromBooks, Lineage, ModelList, ModelView};
+
+/// `platform models`.
+#[derive(Debug, Subcommand)]
+pub enum Models {
+    /// List registered models with their latest version
+    List,
+    /// Show the versions of a model
+    Show {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
+    /// Register a model that was saved elsewhere as a new version
+    #[command(after_help = "\
+Examples:
+  # a folder of save_pretrained
+  platform models import ./bert-sentiment sentiment
+
+  # what it is taken for, and what it needs
+  platform models import model.pkl churn --dry-run
+
+  # of several models in a folder, this one
+  platform models import ./export churn --framework onnx
+
+Known are models of transformers, PyTorch, TensorFlow and Keras, scikit-learn, XGBoost, LightGBM and \
+ONNX, and pickles of any class with a method predict. What a file is, its bytes say; none is loaded. \
+Packages come from a requirements.txt in the folder, if there is one.")]
+    Import(Import),
+    /// Compare the framework, packages, inputs and files of two versions
+    Diff(Two),
+    /// Compare the parameters, metrics and cost of two versions' runs
+    Compare(Two),
+    /// Show the data and code that produced a version
+    Lineage {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Version [default: the one in production, else the newest]
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+    },
+}
+
+/// Runs one of its subcommands.
+pub async fn run(global: &Global, printer: &Printer, verb: Models) -> Outcome {
+    match verb {
+        Models::List => list(&global.client()?, printer).await,
+        Models::Show { name } => show(&global.client()?, printer, &name).await,
+        Models::Lineage { name, version } => {
+            lineage(&global.client()?, printer, &name, version).await
+        }
+        Models::Import(args) => import::run(global, printer, args).await,
+        Models::Diff(two) => versions::diff(&global.client()?, printer, two).await,
+        Models::Compare(two) => versions::compare(&global.client()?, printer, two).await,
+    }
+}
+
+async fn list(client: &Client, printer: &Printer) -> Outcome {
+    let list: FromBooks<ModelList> = client.get("/v1/models").await?;
+    printer.report(&list, |paint| {
+        cli_views::models(&list.report, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
+    let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;
+    printer.result(&model, |paint| {
+        cli_views::model(&model, amounts::now_us(), paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn lineage(client: &Client, printer: &Printer, name: &str, version: Option<u64>) -> Outcome {
+    let path = format!("/v1/models/{}/lineage", escape(name));
+    let query = [("version", version.map(|version| version.to_string()))];
+    let lineage: Lineage = client.get(&with_query(&path, &query)).await?;
+    printer.result(&lineage, |paint| cli_views::lineage(&lineage, paint))?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,267 @@
+//! `platform models diff` and `compare`: what two versions are made of, and how their training went.
+
+use crate::runs;
+use clap::Args;
+use cli_client::{Client, escape};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_views::registry::{self, Differences};
+use platform_proto::http::{ArtifactView, ModelVersionView, ModelView};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Two versions of a model.
+#[derive(Debug, Args)]
+pub struct Two {
+    /// Model
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// One version
+    #[arg(value_name = "VERSION")]
+    pub first: u64,
+    /// The other
+    #[arg(value_name = "VERSION")]
+    pub second: u64,
+}
+
+/// Fields of a manifest that say which registration it is, and not what was registered.
+const OF_REGISTRATION: [&str; 5] = ["id", "name", "run", "created_us", "manifest_version"];
+/// The manifest is told apart by its fields.
+const MANIFEST: &str = "manifest.json";
+
+/// Two versions of a model, as the registry has them.
+async fn versions(client: &Client, two: &Two) -> Result<[ModelVersionView; 2], Failure> {
+    let name = &two.name;
+    let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;
+    if model.contents_hidden {
+        let message = format!(
+            "model {name} belongs to tenant {}, which alone sees what its versions are made of",
+            model.tenant
+        );
+        return Err(Failure::forbidden(message).hint("ask a member of that tenant"));
+    }
+    let version = |number: u64| {
+        let found = model
+            .versions
+            .iter()
+            .find(|version| version.version == number);
+        found.cloned().ok_or_else(|| {
+            let known: Vec<String> = model
+                .versions
+                .iter()
+                .map(|one| one.version.to_string())
+                .collect();
+            Failure::not_found(format!("model {name} has no version {number}"))
+                .allowed(known.join(", "))
+        })
+    };
+    Ok([version(two.first)?, version(two.second)?])
+}
+
+/// `platform models diff`.
+pub async fn diff(client: &Client, printer: &Printer, two: Two) -> Outcome {
+    let versions = versions(client, &two).await?;
+    let differences = differences(&versions);
+    printer.result(&differences, |paint| {
+        registry::differences(&differences, paint)
+    })?;
+    Ok(exit::DONE)
+}
+
+/// `platform models compare`.
+pub async fn compare(client: &Client, printer: &Printer, two: Two) -> Outcome {
+    let [first, second] = versions(client, &two).await?;
+    let mut trained = vec![first.run, second.run];
+    if trained[0] == trained[1] {
+        trained.truncate(1);
+        printer.note(&format!("{} registered both versions", trained[0]));
+    }
+    runs::compare(client, printer, &trained).await
+}
+
+fn differences(versions: &[ModelVersionView; 2]) -> Differences {
+    let fields = versions.each_ref().map(|version| {
+        let mut fields = BTreeMap::new();
+        flatten("", &version.manifest, &mut fields);
+        fields.retain(|name, _| !OF_REGISTRATION.contains(&name.as_str()));
+        fields
+    });
+    let files = versions.each_ref().map(|version| {
+        let files = version.files.iter().filter(|file| file.path != MANIFEST);
+        files
+            .map(|file| (file.path.clone(), file))
+            .collect::<BTreeMap<_, _>>()
+    });
+    let size = |version: &ModelVersionView| version.files.iter().map(|file| file.size_bytes).sum();
+    let mut differences = Differences {
+        model: versions[0].name.clone(),
+        versions: versions.each_ref().map(|version| version.version),
+        size_bytes: versions.each_ref().map(size),
+        fields: differing(&fields, |a, b| a == b)
+            .map(|(name, pair)| (name, pair.map(|value| value.cloned().unwrap_or_default())))
+            .collect(),
+        files: differing(&files, |a, b| a.sha256 == b.sha256)
+            .map(|(path, pair)| {
+                (
+                    path,
+                    pair.map(|file| file.map(|file: &&ArtifactView| file.size_bytes)),
+                )
+            })
+            .collect(),
+    };
+    // The SDK writes a package's version twice: once to read, and once to install.
+    let required: BTreeSet<String> = differences
+        .fields
+        .keys()
+        .filter_map(|name| name.strip_prefix("requirements.").map(str::to_owned))
+        .collect();
+    differences.fields.retain(|name, _| {
+        let package = name.strip_prefix("versions.");
+        !package.is_some_and(|package| required.contains(package))
+    });
+    differences
+}
+
+/// What only one side has, or has otherwise.
+fn differing<'a, T>(
+    sides: &'a [BTreeMap<String, T>; 2],
+    same: impl Fn(&T, &T) -> bool + 'a,
+) -> impl Iterator<Item = (String, [Option<&'a T>; 2])> {
+    let names: BTreeSet<&String> = sides.iter().flat_map(BTreeMap::keys).collect();
+    names.into_iter().filter_map(move |name| {
+        let pair = sides.each_ref().map(|side| side.get(name));
+        match pair {
+            [Some(a), Some(b)] if same(a, b) => None,
+            pair => Some((name.clone(), pair)),
+        }
+    })
+}
+
+/// Fields of fields by their whole names, columns and packages by their own.
+fn flatten(above: &str, value: &Value, fields: &mut BTreeMap<String, Value>) {
+    let below = |name: &str| match above {
+        "" => name.to_owned(),
+        above => format!("{above}.{name}"),
+    };
+    match value {
+        Value::Object(object) => {
+            for (name, value) in object {
+                flatten(&below(name), value, fields);
+            }
+        }
+        Value::Array(items) if above == "requirements" => {
+            for line in items.iter().filter_map(Value::as_str) {
+                let end = line.find(|c: char| !(c.is_alphanumeric() || "-_.".contains(c)));
+                let (package, release) = line.split_at(end.unwrap_or(line.len()));
+                let release = if release.is_empty() { "any" } else { release };
+                fields.insert(below(package), release.trim_start_matches("==").into());
+            }
+        }
+        Value::Array(items)
+            if !items.is_empty() && items.iter().all(|item| item["name"].is_string()) =>
+        {
+            for item in items {
+                let mut column = item.clone();
+                if let Some(name) = column
+                    .as_object_mut()
+                    .and_then(|column| column.remove("name"))
+                {
+                    flatten(&below(name.as_str().unwrap_or_default()), &column, fields);
+                }
+            }
+        }
+        // What one has not said and the other has left out is the same.
+        Value::Null => {}
+        value => {
+            fields.insert(above.to_owned(), value.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cli_output::Paint;
+    use serde_json::json;
+
+    fn version(number: u64, manifest: Value, files: &[(&str, &str, u64)]) -> ModelVersionView {
+        let file = |(path, sha256, size_bytes): &(&str, &str, u64)| ArtifactView {
+            path: (*path).to_owned(),
+            sha256: (*sha256).to_owned(),
+            size_bytes: *size_bytes,
+        };
+        ModelVersionView {
+            name: "churn".to_owned(),
+            version: number,
+            run: format!("run-{number}"),
+            framework: "sklearn".to_owned(),
+            created_us: number,
+            manifest,
+            files: files.iter().map(file).collect(),
+        }
+    }
+
+    fn two() -> [ModelVersionView; 2] {
+        let manifest = |run: &str, class: &str, sklearn: &str, columns: Value| {
+            json!({
+                "id": run, "name": "churn", "run": run, "created_us": 1, "manifest_version": 1,
+                "framework": "sklearn", "class": class, "format": "joblib", "python": "3.11.7",
+                "versions": {"scikit-learn": sklearn, "numpy": "2.0.0"},
+                "requirements": ["numpy==2.0.0", format!("scikit-learn=={sklearn}")],
+                "signature": {"inputs": {"kind": "table", "columns": columns}},
+            })
+        };
+        let age = json!({"name": "age", "dtype": "int64"});
+        let income = json!({"name": "income", "dtype": "float64"});
+        [
+            version(
+                1,
+                manifest(
+                    "run-1",
+                    "sklearn.linear_model.LogisticRegression",
+                    "1.4.0",
+                    json!([age]),
+                ),
+                &[
+                    ("manifest.json", "a", 500),
+                    ("model.joblib", "b", 2_048),
+                    ("notes\u{1b}[2J", "c", 1),
+                ],
+            ),
+            version(
+                2,
+                manifest(
+                    "run-2",
+                    "sklearn.ensemble.RandomForestClassifier",
+                    "1.5.2",
+                    json!([age, income]),
+                ),
+                &[
+                    ("manifest.json", "d", 500),
+                    ("model.joblib", "e", 4_096),
+                    ("example.json", "f", 10),
+                ],
+            ),
+        ]
+    }
+
+    #[test]
+    fn what_differs_is_told_field_by_field_and_file_by_file() {
+        let text = registry::differences(&differences(&two()), Paint::default());
+        insta::assert_snapshot!(text);
+    }
+
+    #[test]
+    fn versions_that_differ_in_their_registration_alone_are_the_same() {
+        let [first, _] = two();
+        let mut again = first.clone();
+        again.version = 2;
+        again.manifest["id"] = json!("other");
+        again.manifest["pipeline"] = json!(null);
+        again.files[0].sha256 = "other".to_owned();
+        let same = differences(&[first, again]);
+        assert!(same.fields.is_empty() && same.files.is_empty(), "{same:?}");
+        let text = registry::differences(&same, Paint::default());
+        assert_eq!(text, "versions 1 and 2 of churn are the same\n");
+    }
+}

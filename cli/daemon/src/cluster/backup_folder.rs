@@ -1,0 +1,174 @@
+//! The layout of a backup folder, and its verification.
+//!
+//! `backup.json` names the snapshot, the database dump and every file by SHA-256. It is replaced last and atomically, so
+//! an interrupted update leaves the previous backup valid. `blobs` has the layout of a coordinator's file store.
+
+use cli_client::checksum;
+use cli_output::Printer;
+use cli_output::failure::{Failure, on_path};
+use coordinator::backup::{self, Summary};
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
+
+pub const MANIFEST: &str = "backup.json";
+pub const FORMAT: u32 = 1;
+/// The folder for the snapshot and the database dump.
+pub const PARTS: &str = "parts";
+
+#[derive(Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u32,
+    pub snapshot: String,
+    pub database: String,
+    /// The coordinators shared no database, and this is the leader's.
+    pub partial_database: bool,
+    pub files: Vec<String>,
+    /// Files that the cluster could not provide.
+    pub unavailable: Vec<String>,
+}
+
+/// What a backup contains.
+#[derive(Serialize)]
+pub struct Contents {
+    #[serde(flatten)]
+    pub state: Summary,
+    pub database_rows: u64,
+    pub partial_database: bool,
+    pub files: usize,
+    pub file_bytes: u64,
+    /// Files that the cluster could not provide.
+    pub unavailable: Vec<String>,
+    /// Files that were saved, and have changed or disappeared since.
+    pub damaged: Vec<String>,
+}
+
+/// The path of a file in a backup or in a coordinator's data folder.
+pub fn blob_path(folder: &Path, sha256: &str) -> Result<PathBuf, Failure> {
+    if !agent::blobs::is_sha256(sha256) {
+        return Err(Failure::error(format!(
+            "the list of files has {sha256:?}, which is not a SHA-256"
+        )));
+    }
+    Ok(folder.join("blobs").join(&sha256[..2]).join(&sha256[2..]))
+}
+
+pub fn part_path(folder: &Path, sha256: &str) -> PathBuf {
+    folder.join(PARTS).join(sha256)
+}
+
+/// The size of a file, if it can be read and has this hash.
+pub fn intact_size(path: &Path, sha256: &str) -> Option<u64> {
+    let (found, size_bytes) = checksum::hash(path, drop).ok()?;
+    (found == sha256).then_some(size_bytes)
+}
+
+/// Makes everything in a folder durable, with one call for any number of files.
+pub fn sync(folder: &Path) -> Result<(), Failure> {
+    let synced = File::open(folder).and_then(|opened| Ok(rustix::fs::syncfs(opened)?));
+    synced.map_err(on_path("write", folder))
+}
+
+impl Manifest {
+    pub fn read(folder: &Path) -> Result<Self, Failure> {
+        let path = folder.join(MANIFEST);
+        let invalid = |cause: String| {
+            Failure::error(format!(
+                "{} is not a complete backup: {MANIFEST}: {cause}",
+                folder.display()
+            ))
+            .allowed("a folder in which `platform cluster backup create` has finished")
+        };
+        let bytes = fs::read(&path).map_err(|error| invalid(error.to_string()))?;
+        let manifest: Self =
+            serde_json::from_slice(&bytes).map_err(|error| invalid(error.to_string()))?;
+        if manifest.format != FORMAT {
+            let message = format!(
+                "the backup has format {}, and this program reads format {FORMAT}",
+                manifest.format
+            );
+            return Err(
+                Failure::error(message).hint("use the version of `platform` that created it")
+            );
+        }
+        Ok(manifest)
+    }
+
+    /// Makes this the folder's backup, and deletes the previous snapshot and dump.
+    pub fn commit(&self, folder: &Path) -> Result<(), Failure> {
+        let parts = folder.join(PARTS);
+        let partial = parts.join(MANIFEST);
+        let text = serde_json::to_vec_pretty(self).map_err(io::Error::from);
+        text.and_then(|text| fs::write(&partial, text))
+            .map_err(on_path("write", &partial))?;
+        sync(folder)?;
+        let replace = || -> io::Result<()> {
+            fs::rename(&partial, folder.join(MANIFEST))?;
+            File::open(folder)?.sync_all()?;
+            for entry in fs::read_dir(&parts)? {
+                let path = entry?.path();
+                if !path.ends_with(&self.snapshot) && !path.ends_with(&self.database) {
+                    fs::remove_file(path)?;
+                }
+            }
+            Ok(())
+        };
+        replace().map_err(on_path("write", folder))
+    }
+
+    pub fn open_dump(&self, folder: &Path) -> Result<BufReader<File>, Failure> {
+        let path = part_path(folder, &self.database);
+        File::open(&path)
+            .map(BufReader::new)
+            .map_err(on_path("read", &path))
+    }
+
+    /// Verifies the snapshot and the dump. It does not read the files.
+    pub fn verify_parts(&self, folder: &Path) -> Result<Contents, Failure> {
+        for (what, sha256) in [
+            ("snapshot", &self.snapshot),
+            ("database dump", &self.database),
+        ] {
+            let path = part_path(folder, sha256);
+            if intact_size(&path, sha256).is_none() {
+                let message = format!(
+                    "the backup's {what} is damaged or unreadable: {}",
+                    path.display()
+                );
+                return Err(
+                    Failure::error(message).hint("use another backup, or create this one again")
+                );
+            }
+        }
+        let state = backup::inspect(&part_path(folder, &self.snapshot));
+        let rows = coordinator::check_dump(&mut self.open_dump(folder)?);
+        Ok(Contents {
+            state: state.map_err(|error| Failure::error(error.to_string()))?,
+            database_rows: rows.map_err(|error| Failure::error(error.to_string()))?,
+            partial_database: self.partial_database,
+            files: self.files.len(),
+            file_bytes: 0,
+            unavailable: self.unavailable.clone(),
+            damaged: Vec::new(),
+        })
+    }
+
+    /// Reads every byte of the backup, and changes nothing.
+    pub fn verify(&self, folder: &Path, printer: &Printer) -> Result<Contents, Failure> {
+        let mut contents = self.verify_parts(folder)?;
+        let bar = printer.bar(
+            self.files.len() as u64,
+            "verifying {wide_bar} {pos}/{len} files",
+        );
+        for sha256 in bar.wrap_iter(self.files.iter()) {
+            match intact_size(&blob_path(folder, sha256)?, sha256) {
+                Some(size_bytes) => contents.file_bytes += size_bytes,
+                None => contents.damaged.push(sha256.clone()),
+            }
+        }
+        bar.finish_and_clear();
+        contents.files -= contents.damaged.len();
+        Ok(contents)
+    }
+}

@@ -1,0 +1,410 @@
+//! `platform cluster backup` and `platform cluster restore`.
+//!
+//! A backup of a running cluster is consistent because of its order. The state holds each ledger and audit row until the
+//! database has it, so the snapshot comes before the dump. Both reference files, so the files come last.
+
+use super::backup_folder::{
+    Contents, FORMAT, Manifest, PARTS, blob_path, intact_size, part_path, sync,
+};
+use crate::lock;
+use crate::startup::database;
+use agent::file_lock::FileLock;
+use clap::{Args, Subcommand};
+use cli_client::{Client, Global, config};
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::tables::pairs;
+use cli_output::{Printer, amounts};
+use coordinator::{Database, backup};
+use futures::StreamExt as _;
+use http_body_util::BodyExt as _;
+use indicatif::ProgressBar;
+use platform_proto::http::BackupContents;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+const CONCURRENT_DOWNLOADS: usize = 4;
+/// A download breaks off when the coordinator finds its copy damaged. The next one gets another copy.
+const MAX_DOWNLOAD_ATTEMPTS: usize = 3;
+/// Also marks a folder as a backup, even an interrupted one.
+const LOCK_FILE: &str = "backup.lock";
+
+/// `platform cluster backup`.
+#[derive(Debug, Subcommand)]
+pub enum Backup {
+    /// Save the state, the database and all files of a running platform
+    ///
+    /// If the folder has a backup already, it is updated, and only new files are downloaded.
+    Create(Target),
+    /// Check every byte of a backup, without a cluster
+    Verify(Target),
+}
+
+/// The arguments of both subcommands.
+#[derive(Debug, Args)]
+pub struct Target {
+    /// The backup folder
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+    /// Succeed even if the cluster had already lost some files
+    #[arg(long)]
+    allow_missing: bool,
+}
+
+/// `platform cluster restore`.
+#[derive(Debug, Args)]
+pub struct Restore {
+    /// A backup folder, or a snapshot file
+    #[arg(value_name = "BACKUP")]
+    file: PathBuf,
+    /// Folder of the new first coordinator [default: $PLATFORM_HOME/data/coordinator]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Where the others, agents and clients will reach it
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "standalone")]
+    address: Option<String>,
+    /// Restore for `platform up`, or for a coordinator without a cluster
+    #[arg(long, conflicts_with = "address")]
+    standalone: bool,
+    /// An empty PostgreSQL database to restore into [default: SQLite in the data folder]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "PLATFORM_DATABASE",
+        hide_env_values = true
+    )]
+    database: Option<String>,
+    /// Restore even if some files are missing or damaged
+    #[arg(long)]
+    allow_missing: bool,
+}
+
+fn failed(error: impl ToString) -> Failure {
+    Failure::error(error.to_string())
+}
+
+pub async fn run(global: &Global, printer: &Printer, verb: Backup) -> Outcome {
+    let (contents, target) = match verb {
+        Backup::Create(target) => (
+            create(&global.client()?, printer, &target.folder).await?,
+            target,
+        ),
+        Backup::Verify(target) => (
+            Manifest::read(&target.folder)?.verify(&target.folder, printer)?,
+            target,
+        ),
+    };
+    print(printer, &contents)?;
+    check_undamaged(&contents)
+        .map_err(|failure| failure.hint("repair it: platform cluster backup create DIR"))?;
+    if !target.allow_missing {
+        check_complete(&contents)?;
+    }
+    printer.note(&format!(
+        "the backup in {} is verified",
+        target.folder.display()
+    ));
+    Ok(exit::DONE)
+}
+
+fn print(printer: &Printer, contents: &Contents) -> Result<(), Failure> {
+    let mut facts = vec![
+        ("as of", amounts::utc(contents.state.time_us)),
+        ("runs", contents.state.runs.to_string()),
+        ("database rows", contents.database_rows.to_string()),
+        (
+            "files",
+            format!(
+                "{} ({})",
+                contents.files,
+                amounts::bytes(contents.file_bytes)
+            ),
+        ),
+    ];
+    for (name, files) in [
+        ("missing files", &contents.unavailable),
+        ("damaged files", &contents.damaged),
+    ] {
+        if !files.is_empty() {
+            facts.push((name, format!("{} (--json lists them)", files.len())));
+        }
+    }
+    facts.push((
+        "not included",
+        "the key that decrypts secrets and notification channels".to_owned(),
+    ));
+    printer.result(contents, |_| pairs(&facts))?;
+    if contents.partial_database {
+        printer.say(
+            "warning: the coordinators share no database, so the backup has only the leader's experiments, models, costs and audit log\n  \
+             hint: start every coordinator with the same --database",
+        );
+    }
+    Ok(())
+}
+
+fn check_undamaged(contents: &Contents) -> Result<(), Failure> {
+    let Some(first) = contents.damaged.first() else {
+        return Ok(());
+    };
+    let (count, path) = (contents.damaged.len(), blob_path(Path::new(""), first)?);
+    Err(failed(format!(
+        "the backup is damaged: {count} of its files changed or cannot be read, such as {}",
+        path.display()
+    )))
+}
+
+fn check_complete(contents: &Contents) -> Result<(), Failure> {
+    match contents.unavailable.len() {
+        0 => Ok(()),
+        count => Err(failed(format!(
+            "the backup is incomplete: no reachable coordinator had {count} of the files"
+        ))
+        .hint(
+            "start all coordinators and create it again, or accept the loss with --allow-missing",
+        )),
+    }
+}
+
+fn create_parent(path: &Path) -> Result<(), Failure> {
+    let parent = path.parent().unwrap_or(path);
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(parent)
+        .map_err(on_path("create", parent))
+}
+
+/// Saves a response to a private file, and returns its SHA-256.
+pub async fn download(
+    client: &Client,
+    route: &str,
+    path: &Path,
+    bar: &ProgressBar,
+) -> Result<String, Failure> {
+    let mut body = client.stream(route).await?;
+    let opened = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path);
+    let mut file = opened.map_err(on_path("write", path))?;
+    let mut hasher = Sha256::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            Failure::unavailable(format!("the backup broke off at {route}: {error}"))
+        })?;
+        if let Ok(chunk) = frame.into_data() {
+            hasher.update(&chunk);
+            file.write_all(&chunk).map_err(on_path("write", path))?;
+            bar.inc(chunk.len() as u64);
+        }
+    }
+    file.sync_all().map_err(on_path("write", path))?;
+    Ok(hex::encode(hasher.finalize()))
+}
+
+async fn create(client: &Client, printer: &Printer, folder: &Path) -> Result<Contents, Failure> {
+    let lock_path = folder.join(LOCK_FILE);
+    create_parent(&lock_path)?;
+    let mut entries = fs::read_dir(folder)
+        .map_err(on_path("read", folder))?
+        .flatten();
+    if !lock_path.exists() && entries.any(|entry| entry.file_name() != "lost+found") {
+        return Err(
+            Failure::usage(format!("{} has other files", folder.display()))
+                .allowed("a new or empty folder, or an earlier backup"),
+        );
+    }
+    let lock_file = File::create(&lock_path).map_err(on_path("write", &lock_path))?;
+    let locked = FileLock::take_over(&lock_file).map_err(on_path("lock", &lock_path))?;
+    let _lock = locked
+        .ok_or_else(|| failed(format!("another backup is writing to {}", folder.display())))?;
+
+    let bar = printer.bar(0, "saving {msg} {bytes} {bytes_per_sec}");
+    let snapshot = save_part(client, folder, "snapshot", &bar).await?;
+    let database = save_part(client, folder, "database", &bar).await?;
+    let listed: BackupContents = client.get("/v1/cluster/files").await?;
+    let mut manifest = Manifest {
+        format: FORMAT,
+        snapshot,
+        database,
+        partial_database: listed.partial_database,
+        files: Vec::new(),
+        unavailable: Vec::new(),
+    };
+    let mut saving = futures::stream::iter(&listed.files)
+        .map(|sha256| save_file(client, folder, sha256, &bar))
+        .buffered(CONCURRENT_DOWNLOADS)
+        .zip(futures::stream::iter(&listed.files));
+    let mut file_bytes = 0;
+    while let Some((saved, sha256)) = saving.next().await {
+        match saved? {
+            Some(size_bytes) => {
+                file_bytes += size_bytes;
+                manifest.files.push(sha256.clone());
+            }
+            None => manifest.unavailable.push(sha256.clone()),
+        }
+        bar.set_message(format!(
+            "{}/{} files",
+            manifest.files.len(),
+            listed.files.len()
+        ));
+    }
+    bar.finish_and_clear();
+    let contents = manifest.verify_parts(folder)?;
+    manifest.commit(folder)?;
+    Ok(Contents {
+        file_bytes,
+        ..contents
+    })
+}
+
+async fn save_part(
+    client: &Client,
+    folder: &Path,
+    part: &'static str,
+    bar: &ProgressBar,
+) -> Result<String, Failure> {
+    bar.set_message(part);
+    let partial = folder.join(PARTS).join(part);
+    create_parent(&partial)?;
+    let saved = download(client, &format!("/v1/cluster/{part}"), &partial, bar).await;
+    let sha256 = saved.map_err(|failure| match failure.body.code.as_str() {
+        "not-found" => failure.hint("the coordinator is older than this command: see \"Back up with other tools\" in docs/maintain.md"),
+        _ => failure,
+    })?;
+    fs::rename(&partial, part_path(folder, &sha256)).map_err(on_path("write", folder))?;
+    Ok(sha256)
+}
+
+/// Downloads a file unless the backup has it intact. Returns its size, or `None` if the cluster does not have it.
+async fn save_file(
+    client: &Client,
+    folder: &Path,
+    sha256: &str,
+    bar: &ProgressBar,
+) -> Result<Option<u64>, Failure> {
+    let path = blob_path(folder, sha256)?;
+    if let Some(size_bytes) = intact_size(&path, sha256) {
+        return Ok(Some(size_bytes));
+    }
+    let partial = part_path(folder, sha256).with_extension("partial");
+    let mut last_failure = failed(format!("file {sha256} arrived with other content"));
+    for _ in 0..MAX_DOWNLOAD_ATTEMPTS {
+        match download(client, &format!("/v1/blobs/{sha256}"), &partial, bar).await {
+            Ok(found) if found == sha256 => {
+                create_parent(&path)?;
+                let moved = fs::rename(&partial, &path).and_then(|()| path.metadata());
+                return Ok(Some(moved.map_err(on_path("write", &path))?.len()));
+            }
+            Ok(_) => {}
+            Err(failure) if failure.body.code == "not-found" => return Ok(None),
+            Err(failure) => last_failure = failure,
+        }
+    }
+    Err(last_failure.hint("run the command again; saved files are not downloaded twice"))
+}
+
+pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
+    let data = config::data_folder(args.data.clone(), "coordinator")?;
+    coordinator::member::check_unused(&data)
+        .map_err(|error| failed(error).hint("restore into an empty folder: --data DIR"))?;
+    let _lock = lock::take(&data)?;
+    if args.file.is_dir() {
+        print(printer, &restore_folder(printer, &args, &data).await?)?;
+    } else {
+        let state = backup::restore(&args.file, &data, args.address.as_deref()).map_err(failed)?;
+        printer.result(&state, |_| summary_text(&state))?;
+        printer
+            .note("a snapshot has the state only: restore the database and the files separately");
+    }
+    let with_database = args.database.map_or("", |_| " --database URL");
+    let start = match data.parent() {
+        Some(parent)
+            if args.standalone && with_database.is_empty() && data.ends_with("coordinator") =>
+        {
+            format!(
+                "platform up --data {}",
+                Path::new(".").join(parent).display()
+            )
+        }
+        _ => format!(
+            "platform coordinator --data {}{with_database}",
+            data.display()
+        ),
+    };
+    printer.note(&format!("restored; start it: {start}\nusers' tokens stay valid; set secrets and notification channels again"));
+    if args.standalone {
+        printer.note("a node whose agent folder is gone stays `lost`; a minute after the start, admit it: platform nodes give-up NODE");
+    } else {
+        printer.note("coordinators and agents must join again: platform cluster token");
+    }
+    Ok(exit::DONE)
+}
+
+async fn restore_folder(
+    printer: &Printer,
+    args: &Restore,
+    data: &Path,
+) -> Result<Contents, Failure> {
+    let folder = &args.file;
+    if folder.canonicalize().ok() == data.canonicalize().ok() {
+        return Err(Failure::usage("--data is the backup itself").allowed("an empty folder"));
+    }
+    let target = database(args.database.as_deref())?
+        .unwrap_or_else(|| Database::sqlite(&data.join("tracking")));
+    let manifest = Manifest::read(folder)?;
+    let contents = manifest.verify(folder, printer)?;
+    if !args.allow_missing {
+        let checked = check_undamaged(&contents).and_then(|()| check_complete(&contents));
+        checked.map_err(|failure| {
+            failure.hint("use another backup, or restore the rest with --allow-missing")
+        })?;
+    }
+    let damaged = BTreeSet::from_iter(&contents.damaged);
+    let bar = printer.byte_bar(contents.file_bytes, "restoring");
+    for sha256 in manifest.files.iter().filter(|file| !damaged.contains(file)) {
+        let (from, to) = (blob_path(folder, sha256)?, blob_path(data, sha256)?);
+        create_parent(&to)?;
+        // Copying a file onto itself, through a link to the backup, would empty it.
+        let size_bytes = intact_size(&to, sha256).map_or_else(|| fs::copy(from, &to), Ok);
+        bar.inc(size_bytes.map_err(on_path("write", &to))?);
+    }
+    bar.finish_and_clear();
+    sync(data)?;
+    printer.note(&format!("restoring the database: {target}"));
+    let mut dump = manifest.open_dump(folder)?;
+    target
+        .restore(&mut dump, contents.state.outbox_sequence)
+        .await
+        .map_err(failed)?;
+    // The state comes last, so that an interrupted restore never looks like a finished one.
+    backup::restore(
+        &part_path(folder, &manifest.snapshot),
+        data,
+        args.address.as_deref(),
+    )
+    .map_err(failed)?;
+    Ok(contents)
+}
+
+pub(crate) fn summary_text(holds: &backup::Summary) -> String {
+    pairs(&[
+        ("log index", holds.index.to_string()),
+        ("as of", amounts::utc(holds.time_us)),
+        (
+            "runs",
+            format!("{}, {} of them not ended", holds.runs, holds.live_runs),
+        ),
+        ("nodes", holds.nodes.to_string()),
+        ("tenants", holds.tenants.to_string()),
+        ("tokens", holds.tokens.to_string()),
+        ("records for the books", holds.outbox.to_string()),
+    ])
+}

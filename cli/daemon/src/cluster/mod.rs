@@ -1,0 +1,484 @@
+//! `platform cluster`.
+
+mod backup_folder;
+mod backups;
+mod storage;
+
+use crate::lock;
+use backups::summary_text;
+use clap::Subcommand;
+use cli_client::{Client, Global, config, escape};
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::tables::{pairs, ranked_table};
+use cli_output::{Paint, Printer, amounts};
+use coordinator::backup;
+use http::Method;
+use platform_proto::http::{ClusterView, JoinTokenCreated, JoinTokenRequest, LeaderRequest};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// `platform cluster`.
+#[derive(Debug, Subcommand)]
+pub enum Cluster {
+    /// Show coordinators, replication and disk space
+    Status,
+    /// Create a single-use join token, valid for one hour
+    #[command(after_help = "\
+Examples:
+  platform cluster token --role coordinator
+  platform cluster token --role agent --node node-7")]
+    Token {
+        /// Who joins
+        #[arg(long, value_name = "ROLE", value_parser = ["coordinator", "agent"])]
+        role: String,
+        /// The agent's node
+        #[arg(long, value_name = "NODE")]
+        node: Option<String>,
+    },
+    /// Transfer leadership to another coordinator
+    TransferLeader {
+        /// Its id
+        #[arg(value_name = "ID")]
+        id: u64,
+    },
+    /// Remove a coordinator from the cluster permanently
+    ///
+    /// Fails if the coordinator has, or may have, the last copy of a stored file.
+    Remove {
+        /// Its id
+        #[arg(value_name = "ID")]
+        id: u64,
+        /// Remove it even if files are lost
+        #[arg(long)]
+        force: bool,
+        /// Only check whether it can be removed
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Revoke all certificates of a node's agent
+    Revoke {
+        /// Node
+        #[arg(value_name = "NODE")]
+        node: String,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Create or verify a complete backup: state, database and files
+    #[command(subcommand)]
+    Backup(backups::Backup),
+    /// Save or inspect a snapshot of the replicated state only
+    #[command(subcommand)]
+    Snapshot(Snapshot),
+    /// Recover from a lost quorum with one stopped coordinator
+    ///
+    /// Use this only if the other coordinators are permanently lost. Stop this coordinator first; it then continues
+    /// as the only member.
+    Recover {
+        /// Its folder [default: $PLATFORM_HOME/data/coordinator]
+        #[arg(long, value_name = "DIR")]
+        data: Option<PathBuf>,
+        /// Why, for the audit
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+        /// Do it; without this only what would be lost is said
+        #[arg(long)]
+        force: bool,
+    },
+    /// Create a new cluster from a backup
+    ///
+    /// The data folder must be empty. Coordinators and agents must join the new cluster again.
+    Restore(backups::Restore),
+}
+
+/// `platform cluster snapshot`.
+#[derive(Debug, Subcommand)]
+pub enum Snapshot {
+    /// Save all committed state to a file, which contains secrets
+    Save {
+        /// Where to
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Verify a backup and summarise its contents
+    Inspect {
+        /// The backup
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+}
+
+/// How long to wait for each coordinator when searching for one that knows the leader.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// Runs one of its subcommands. Some work on files of this machine alone and need no coordinator.
+pub async fn run(global: &Global, printer: &Printer, verb: Cluster) -> Outcome {
+    match verb {
+        Cluster::Status => status(&global.client()?, printer).await,
+        Cluster::Token { role, node } => {
+            let request = JoinTokenRequest { role, node };
+            token(&global.client()?, printer, request).await
+        }
+        Cluster::TransferLeader { id } => transfer_leader(&global.client()?, printer, id).await,
+        Cluster::Remove {
+            id,
+            force,
+            dry_run: true,
+            ..
+        } => check_removal(&global.client()?, printer, id, force).await,
+        Cluster::Remove { id, force, yes, .. } => {
+            remove(&global.client()?, printer, id, force, yes).await
+        }
+        Cluster::Revoke { node, yes } => revoke(&global.client()?, printer, &node, yes).await,
+        Cluster::Snapshot(Snapshot::Save { file }) => save(&global.client()?, printer, &file).await,
+        Cluster::Snapshot(Snapshot::Inspect { file }) => inspect(printer, &file),
+        Cluster::Recover {
+            data,
+            reason,
+            force,
+        } => {
+            let data = config::data_folder(data, "coordinator")?;
+            recover(printer, &data, &reason, force)
+        }
+        Cluster::Backup(verb) => backups::run(global, printer, verb).await,
+        Cluster::Restore(args) => backups::restore(printer, args).await,
+    }
+}
+
+async fn status(client: &Client, printer: &Printer) -> Outcome {
+    let view = match client.get("/v1/cluster").await? {
+        view if without_leader(&view).is_some() => led(client).await.unwrap_or(view),
+        view => view,
+    };
+    printer.result(&view, |paint| status_text(&view, paint))?;
+    match without_leader(&view) {
+        Some(failure) => Err(failure),
+        None => Ok(exit::DONE),
+    }
+}
+
+/// The cluster as a leader sees it, if any coordinator leads to one: the one that answered first may be cut off from the
+/// others.
+async fn led(client: &Client) -> Option<ClusterView> {
+    for one in client.each().ok()? {
+        let asked = one.get::<ClusterView>("/v1/cluster");
+        if let Ok(Ok(view)) = tokio::time::timeout(ANSWER_WITHIN, asked).await
+            && without_leader(&view).is_none()
+        {
+            return Some(view);
+        }
+    }
+    None
+}
+
+/// The failure to report when no coordinator leads, with what to do about it.
+fn without_leader(view: &ClusterView) -> Option<Failure> {
+    if view.leader != 0 || view.coordinators.is_empty() {
+        return None;
+    }
+    let (voters, heard) = votes(view);
+    let needed = voters / 2 + 1;
+    if heard >= needed {
+        let failure = "no coordinator leads at the moment, though enough of them are heard";
+        return Some(Failure::unavailable(failure).hint("ask again in a few seconds"));
+    }
+    let silent = view.coordinators.iter().filter(|one| !one.heard);
+    let silent: Vec<String> = silent
+        .map(|one| format!("{} at {}", one.id, one.address))
+        .collect();
+    let failure = Failure::unavailable(format!(
+        "no coordinator leads: {needed} of {voters} are needed to agree on anything, and {heard} can be heard; \
+         runs go on, and nothing new is taken"
+    ));
+    Some(failure.hint(format!(
+        "start those that are not heard: {}. If they are gone for good, stop the others, and on the machine of the \
+         one whose log reaches furthest see what would be lost: platform cluster recover --reason TEXT",
+        silent.join(", ")
+    )))
+}
+
+/// How many coordinators vote, and how many of them are heard.
+fn votes(view: &ClusterView) -> (usize, usize) {
+    let votes = |state: &str| matches!(state, "leader" | "voter");
+    let voters = view.coordinators.iter().filter(|one| votes(&one.state));
+    voters.fold((0, 0), |(voters, heard), one| {
+        (voters + 1, heard + usize::from(one.heard))
+    })
+}
+
+/// The coordinators, and how many more may fail.
+fn status_text(view: &ClusterView, paint: Paint) -> String {
+    if view.coordinators.is_empty() {
+        let text =
+            "one coordinator, on its own machine; `platform coordinator init` begins a cluster";
+        return match &view.storage {
+            Some(stored) => format!(
+                "{text}\n\n{}{}",
+                pairs(&storage::standalone_facts(stored)),
+                storage::warnings(stored)
+            ),
+            None => text.to_owned(),
+        };
+    }
+    let rows = view.coordinators.iter().map(|one| {
+        let mut row = vec![
+            one.id.to_string(),
+            one.address.clone(),
+            one.state.clone(),
+            if one.heard { "yes" } else { "no" }.to_owned(),
+            match (view.leader, one.behind_entries) {
+                // Only a leader knows what others hold.
+                (0, 1..) => "?".to_owned(),
+                (_, entries) => entries.to_string(),
+            },
+        ];
+        row.extend(
+            view.storage
+                .iter()
+                .flat_map(|stored| storage::cells(stored, one.id)),
+        );
+        row
+    });
+    let mut heading = vec![
+        ("id", 0),
+        ("address", 5),
+        ("state", 1),
+        ("reachable", 2),
+        ("entries behind", 6),
+    ];
+    if view.storage.is_some() {
+        heading.extend([("files missing", 3), ("disk free", 4)]);
+    }
+    let rows = ranked_table(&heading, rows.collect(), paint);
+    let (voters, heard) = votes(view);
+    let spare = heard.saturating_sub(voters / 2 + 1);
+    let may_fail = match spare {
+        _ if heard <= voters / 2 => "too many have failed".to_owned(),
+        0 => "none: with one less nothing can be agreed on".to_owned(),
+        spare => match &view.storage {
+            Some(stored) => storage::may_fail(stored, voters),
+            None => format!("{spare} of {voters} for the log; copies of files were not checked"),
+        },
+    };
+    let mut facts = vec![("may fail now", may_fail)];
+    facts.extend(
+        view.storage
+            .as_ref()
+            .map(|stored| ("files", storage::files(stored))),
+    );
+    facts.extend([
+        ("elections", view.term.to_string()),
+        ("log index", view.commit_index.to_string()),
+        ("feature level", view.feature_level.to_string()),
+        ("authority", view.authority.clone().unwrap_or_default()),
+    ]);
+    let warnings = view
+        .storage
+        .as_ref()
+        .map(storage::warnings)
+        .unwrap_or_default();
+    format!("{rows}\n\n{}{warnings}", pairs(&facts))
+}
+
+/// Prints the token alone on standard output, so that a script can capture it.
+async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) -> Outcome {
+    let role = request.role.clone();
+    let created: JoinTokenCreated = client
+        .change(Method::POST, "/v1/cluster/tokens", &request)
+        .await?;
+    let at = created.addresses.first().cloned().unwrap_or_default();
+    let next = match request.node {
+        Some(_) => format!("sudo platform agent install --url https://{at} --join-file -"),
+        None => format!("platform coordinator join {at} --token-file - --address HOST:PORT"),
+    };
+    let minutes = created.expires_us.saturating_sub(amounts::now_us()) / 60_000_000;
+    printer.note(&format!(
+        "lets one {role} join, once, within {minutes} minutes; there, it asks for the token: {next}"
+    ));
+    printer.result(&created, |_| created.token.clone())?;
+    Ok(exit::DONE)
+}
+
+async fn transfer_leader(client: &Client, printer: &Printer, id: u64) -> Outcome {
+    let request = LeaderRequest { coordinator: id };
+    let view: ClusterView = client
+        .change(Method::POST, "/v1/cluster/leader", &request)
+        .await?;
+    printer.result(&view, |_| {
+        format!("coordinator {id} is asked to lead; see: platform cluster status")
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool) -> Outcome {
+    // An older coordinator would ignore `dry_run` and remove it.
+    if client
+        .get::<ClusterView>("/v1/cluster")
+        .await?
+        .storage
+        .is_none()
+    {
+        return Err(
+            Failure::error("--dry-run needs a leader, and all coordinators upgraded")
+                .hint("platform cluster status"),
+        );
+    }
+    let path = format!("/v1/cluster/coordinators/{id}?dry_run=true&force={force}");
+    let view: ClusterView = client.delete(&path).await?;
+    printer.result(&view, |_| {
+        format!("coordinator {id} can be removed; nothing was changed")
+    })?;
+    Ok(exit::DONE)
+}
+
+async fn remove(client: &Client, printer: &Printer, id: u64, force: bool, yes: bool) -> Outcome {
+    if !yes {
+        printer.confirm(&format!(
+            "let coordinator {id} go for good? it can only join again as a new one"
+        ))?;
+    }
+    let view: ClusterView = client
+        .delete(&format!("/v1/cluster/coordinators/{id}?force={force}"))
+        .await?;
+    printer.result(&view, |paint| status_text(&view, paint))?;
+    Ok(exit::DONE)
+}
+
+async fn revoke(client: &Client, printer: &Printer, node: &str, yes: bool) -> Outcome {
+    if !yes {
+        printer.confirm(&format!(
+            "refuse the agent of {node}? its runs are stopped when its lease ends"
+        ))?;
+    }
+    let view: ClusterView = client
+        .delete(&format!("/v1/cluster/agents/{}", escape(node)))
+        .await?;
+    printer.result(&view, |_| {
+        format!("the agent of {node} is refused; to let it in: platform cluster token --role agent --node {node}")
+    })?;
+    Ok(exit::DONE)
+}
+
+/// Writes the file whole and checked, or not at all.
+async fn save(client: &Client, printer: &Printer, file: &Path) -> Outcome {
+    let partial = file.with_extension("partial");
+    let bar = printer.bar(0, "saving {bytes} {bytes_per_sec}");
+    backups::download(client, "/v1/cluster/snapshot", &partial, &bar).await?;
+    bar.finish_and_clear();
+    let holds = backup::inspect(&partial).map_err(|error| Failure::error(error.to_string()))?;
+    std::fs::rename(&partial, file).map_err(on_path("write", file))?;
+    printer.result(&holds, |_| summary_text(&holds))?;
+    printer.note(&format!("saved and checked: {}", file.display()));
+    Ok(exit::DONE)
+}
+
+fn inspect(printer: &Printer, file: &Path) -> Outcome {
+    let holds = backup::inspect(file).map_err(|error| Failure::error(error.to_string()))?;
+    printer.result(&holds, |_| summary_text(&holds))?;
+    Ok(exit::DONE)
+}
+
+/// Says what would be lost, and does it only with --force.
+fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome {
+    let _held = lock::take(data)?;
+    let failed = |error: backup::BackupError| Failure::error(error.to_string());
+    let survivor = if force {
+        backup::recover(data, reason)
+    } else {
+        backup::would_recover(data)
+    }
+    .map_err(failed)?;
+    printer.result(&survivor, |_| recover_text(&survivor))?;
+    if !force {
+        return Err(Failure::usage("nothing was changed: this cannot be undone")
+            .hint("bring the others back if there is any way; else say it again with --force"));
+    }
+    printer.note(&format!(
+        "start it: platform coordinator --data {}\nthen let others join: platform cluster token --role coordinator",
+        data.display()
+    ));
+    Ok(exit::DONE)
+}
+
+fn recover_text(survivor: &backup::Survivor) -> String {
+    let given_up: Vec<String> = survivor.given_up.iter().map(u64::to_string).collect();
+    format!(
+        "coordinator {} goes on alone, with a log that ends at {} (index {}).\n\
+         Given up for good: {}. Whatever they acknowledged after that moment is lost: runs, their ends, \
+         quotas, charges. They must never be started again.",
+        survivor.id,
+        amounts::utc(survivor.time_us),
+        survivor.last_index,
+        given_up.join(", "),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use platform_proto::http::CoordinatorView;
+
+    /// Three voters without a leader, asked at the first.
+    fn leaderless(heard: [bool; 3]) -> ClusterView {
+        let coordinators = (1..).zip(heard).map(|(id, heard)| CoordinatorView {
+            id,
+            address: format!("c{id}:7477"),
+            state: "voter".to_owned(),
+            heard,
+            behind_entries: if id == 1 { 0 } else { 90 },
+            feature_level: 1,
+        });
+        ClusterView {
+            leader: 0,
+            term: 4,
+            commit_index: 90,
+            feature_level: 1,
+            coordinators: coordinators.collect(),
+            authority: None,
+            storage: None,
+        }
+    }
+
+    #[test]
+    fn without_a_majority_it_says_who_is_heard_who_is_not_and_how_to_go_on() {
+        let view = leaderless([true, false, false]);
+        insta::assert_snapshot!(status_text(&view, Paint::default()));
+        insta::assert_snapshot!(without_leader(&view).unwrap());
+    }
+
+    #[test]
+    fn single_copies_and_full_disks_are_shown() {
+        let storage = serde_json::json!({
+            "files": 258, "under_replicated": 40, "single_copy": 16, "unavailable": 0, "unavailable_files": [], "may_fail": 0,
+            "coordinators": [{"id": 2, "missing_files": 40, "disk": {"state": "full", "free_bytes": 9, "reserve_bytes": 9}}],
+        });
+        let view = ClusterView {
+            leader: 1,
+            storage: serde_json::from_value(storage).unwrap(),
+            ..leaderless([true; 3])
+        };
+        let text = status_text(&view, Paint::default());
+        for expected in [
+            "none: some files have a single copy",
+            "258: 40 under-replicated, 16 with a single copy",
+            "the disk of coordinator 2 is full",
+        ] {
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_election_is_no_loss_of_a_majority() {
+        let failure = without_leader(&leaderless([true, true, false])).unwrap();
+        assert_eq!(failure.exit, exit::UNAVAILABLE);
+        assert!(!failure.to_string().contains("recover"), "{failure}");
+        let led = ClusterView {
+            leader: 1,
+            ..leaderless([true; 3])
+        };
+        assert_eq!(without_leader(&led), None);
+    }
+}

@@ -1,0 +1,90 @@
+//! The text about files and disks in `platform cluster status`.
+
+use cli_output::amounts::bytes;
+use platform_proto::http::{CoordinatorDisk, StorageView};
+
+fn free_space(disk: &CoordinatorDisk) -> String {
+    match disk.state.as_str() {
+        "ok" => bytes(disk.free_bytes),
+        state => format!("{} ({state})", bytes(disk.free_bytes)),
+    }
+}
+
+fn disks(storage: &StorageView) -> impl Iterator<Item = (u64, &CoordinatorDisk)> {
+    storage
+        .coordinators
+        .iter()
+        .filter_map(|store| Some((store.id, store.disk.as_ref()?)))
+}
+
+/// The missing files and the free space of one coordinator.
+pub fn cells(storage: &StorageView, id: u64) -> [String; 2] {
+    let store = storage.coordinators.iter().find(|store| store.id == id);
+    let missing = store.map(|store| store.missing_files.to_string());
+    let free = store.and_then(|store| store.disk.as_ref()).map(free_space);
+    [missing, free].map(|cell| cell.unwrap_or_else(|| "?".to_owned()))
+}
+
+pub fn standalone_facts(storage: &StorageView) -> Vec<(&'static str, String)> {
+    let mut facts = vec![("files", storage.files.to_string())];
+    for (_, disk) in disks(storage) {
+        facts.push(("disk free", free_space(disk)));
+        facts.push(("reserved for the log", bytes(disk.reserve_bytes)));
+    }
+    facts
+}
+
+pub fn files(storage: &StorageView) -> String {
+    let counts = [
+        (storage.under_replicated, "under-replicated"),
+        (
+            storage.single_copy.min(storage.under_replicated),
+            "with a single copy",
+        ),
+        (storage.unavailable, "unavailable"),
+    ];
+    let problems = counts.iter().filter(|(count, _)| *count > 0);
+    let problems: Vec<String> = problems
+        .map(|(count, what)| format!("{count} {what}"))
+        .collect();
+    match problems.is_empty() {
+        true => format!("{}, fully replicated", storage.files),
+        false => format!("{}: {}", storage.files, problems.join(", ")),
+    }
+}
+
+/// The fault tolerance of a cluster whose log would survive a failure.
+pub fn may_fail(storage: &StorageView, voters: usize) -> String {
+    let cause = match storage.may_fail {
+        0 if storage.single_copy > 0 => "some files have a single copy",
+        0 if disks(storage).any(|(_, disk)| disk.state == "full") => "a disk is full",
+        0 => "not every coordinator listed its files",
+        count => return format!("{count} of {voters}"),
+    };
+    format!("none: {cause}")
+}
+
+/// A paragraph for each problem that needs an operator.
+pub fn warnings(storage: &StorageView) -> String {
+    let mut text = String::new();
+    for (id, disk) in disks(storage) {
+        let problem = match disk.state.as_str() {
+            "full" => "full, so it accepts no files",
+            "low" => "nearly full",
+            _ => continue,
+        };
+        text += &format!(
+            "\nwarning: the disk of coordinator {id} is {problem}\n  hint: add space; {} is free, and {} is reserved for the log\n",
+            bytes(disk.free_bytes),
+            bytes(disk.reserve_bytes)
+        );
+    }
+    if storage.unavailable > 0 {
+        text += &format!(
+            "\nwarning: no reachable coordinator has {} of the files (--json lists them)\n  \
+             hint: start all coordinators, or copy `blobs` from a backup into a coordinator's data folder\n",
+            storage.unavailable
+        );
+    }
+    text
+}

@@ -1,0 +1,433 @@
+//! Judges what was found on a node: one finding for each part, with what to do about it.
+
+use crate::install;
+use agent::runtime::docker::{About, toolkit};
+use agent::telemetry::Unusable;
+use cli_output::Paint;
+use cli_output::tables::ranked_table;
+use serde::Serialize;
+
+const LEAST_PYTHON: [u32; 3] = [3, 9, 0];
+/// Below this, packages and images soon do not fit.
+const LITTLE_DISK_MIB: u64 = 20 << 10;
+
+/// What was found on the node.
+#[derive(Debug, Clone)]
+pub struct Facts {
+    /// Version of a driver that answers, and how many devices it has.
+    pub driver: Option<(String, usize)>,
+    /// Why its devices cannot be used, and what to do.
+    pub driver_trouble: Option<String>,
+    /// The kernel has loaded NVIDIA's module.
+    pub has_module: bool,
+    /// GPUs on the bus of which nobody can make use, and why, as far as the driver says.
+    pub missing_devices: usize,
+    pub unusable: Vec<Unusable>,
+    /// GPUs without memory of their own.
+    pub integrated: usize,
+    /// GPUs wait for their NVSwitches.
+    pub lacks_fabric: bool,
+    /// What the engine is, or why none answers.
+    pub engine: Result<About, String>,
+    pub toolkit: Option<String>,
+    pub has_mps: bool,
+    /// The agent's settings ask for it.
+    pub wants_mps: bool,
+    /// It is a service of this machine.
+    pub is_installed: bool,
+    /// That service has joined a cluster.
+    pub is_shared: bool,
+    /// The agent's settings have it take no others.
+    pub containers_only: bool,
+    pub python: Option<String>,
+    /// What runs without an image can do, which they should not.
+    pub unconfined: Option<&'static str>,
+    /// Environments can be made for what runs require.
+    pub has_environments: bool,
+    pub has_unified_control_groups: bool,
+    pub has_writable_control_groups: bool,
+    pub disk_free_mib: Option<u64>,
+    pub is_disk_full: bool,
+    /// Whether the system says that its clock follows others.
+    pub is_clock_right: Option<bool>,
+    /// It was off for so long that it has to join again.
+    pub has_left: bool,
+    /// By what name it has joined, where its settings say another.
+    pub joined_otherwise: Option<String>,
+    /// Each coordinator's address, and why it was not reached.
+    pub coordinators: Vec<(String, Option<String>)>,
+    /// `active`, `failed`, …; absent without systemd.
+    pub service: Option<String>,
+    /// Runs live with the launcher of before an upgrade.
+    pub has_old_watchdog: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    Good,
+    /// Runs go on, and something is lacking.
+    Lacking,
+    /// Runs cannot be.
+    Bad,
+}
+
+/// One line for a person.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    pub what: &'static str,
+    pub health: Health,
+    pub found: String,
+    /// Empty where nothing is to be done.
+    pub fix: String,
+}
+
+fn good(what: &'static str, found: impl Into<String>) -> Finding {
+    Finding {
+        what,
+        health: Health::Good,
+        found: found.into(),
+        fix: String::new(),
+    }
+}
+
+fn lacking(what: &'static str, found: impl Into<String>, fix: impl Into<String>) -> Finding {
+    Finding {
+        health: Health::Lacking,
+        fix: fix.into(),
+        ..good(what, found)
+    }
+}
+
+fn bad(what: &'static str, found: impl Into<String>, fix: impl Into<String>) -> Finding {
+    Finding {
+        health: Health::Bad,
+        fix: fix.into(),
+        ..good(what, found)
+    }
+}
+
+/// The findings as a table.
+pub fn text(findings: &[Finding], paint: Paint) -> String {
+    let rows = findings.iter().map(|finding| {
+        let health = match finding.health {
+            Health::Good => "ok",
+            Health::Lacking => "lacks",
+            Health::Bad => "fix",
+        };
+        [finding.what, health, &finding.found, &finding.fix]
+            .map(str::to_owned)
+            .into()
+    });
+    ranked_table(
+        &[("check", 0), ("state", 1), ("found", 3), ("fix", 2)],
+        rows.collect(),
+        paint,
+    )
+}
+
+/// Judges everything, in the order in which a person reads it.
+pub fn judge(facts: &Facts) -> Vec<Finding> {
+    let mut findings = vec![driver(facts)];
+    findings.extend(devices(facts));
+    findings.push(engine(facts));
+    findings.extend(isolation(facts));
+    findings.extend([
+        container_toolkit(facts),
+        control_groups(facts),
+        mps(facts),
+        python(facts),
+    ]);
+    findings.extend(disk(facts));
+    findings.push(clock(facts));
+    findings.extend(membership(facts));
+    findings.extend(coordinators(facts));
+    findings.extend(service(facts));
+    findings
+}
+
+impl Facts {
+    fn has_devices(&self) -> bool {
+        matches!(self.driver, Some((_, devices)) if devices > 0)
+    }
+}
+
+fn driver(facts: &Facts) -> Finding {
+    if let Some(trouble) = &facts.driver_trouble {
+        return bad("driver", "cannot be used", trouble);
+    }
+    match (&facts.driver, facts.has_module, facts.missing_devices) {
+        (Some((version, devices)), ..) if *devices > 0 || !facts.unusable.is_empty() => {
+            good("driver", format!("{version}, {devices} devices"))
+        }
+        (Some((version, _)), ..) => bad(
+            "driver",
+            format!("{version}, and it tells of no device"),
+            "see dmesg and nvidia-smi",
+        ),
+        (None, true, _) => bad(
+            "driver",
+            "loaded, and tells of no device",
+            "nvidia-smi says why",
+        ),
+        (None, false, 0) => good("driver", "none: a node without GPUs"),
+        (None, false, missing) => bad(
+            "driver",
+            format!("none that answers, and {missing} GPUs on the bus"),
+            "install NVIDIA's driver, or see dmesg for what is wrong with it",
+        ),
+    }
+}
+
+fn devices(facts: &Facts) -> Vec<Finding> {
+    let has_devices = facts.has_devices();
+    let unusable = facts.unusable.iter().map(|one| match has_devices {
+        true => lacking("GPUs", &one.what, &one.remedy),
+        false => bad("GPUs", &one.what, &one.remedy),
+    });
+    let mut findings: Vec<Finding> = unusable.collect();
+    if has_devices && facts.unusable.is_empty() && facts.missing_devices > 0 {
+        findings.push(lacking(
+            "GPUs",
+            format!("{} more are of no use", facts.missing_devices),
+            "see dmesg and nvidia-smi: the driver does not offer them",
+        ));
+    }
+    if facts.integrated > 0 {
+        findings.push(lacking(
+            "GPUs",
+            format!(
+                "{} integrated, with the memory of the machine",
+                facts.integrated
+            ),
+            "no driver holds runs to a part of it: give them whole GPUs, and --memory for what they need in all",
+        ));
+    }
+    if facts.lacks_fabric {
+        findings.push(bad(
+            "NVSwitches",
+            "GPUs are not joined to them, and CUDA fails there",
+            "systemctl enable --now nvidia-fabricmanager, of the driver's very version",
+        ));
+    }
+    findings
+}
+
+fn engine(facts: &Facts) -> Finding {
+    let what = "container engine";
+    match &facts.engine {
+        Ok(engine) => match &engine.full_folder {
+            None => good(what, &engine.version),
+            Some(folder) => bad(
+                what,
+                format!(
+                    "{}, and the disk with {} is nearly full",
+                    engine.version,
+                    folder.display()
+                ),
+                "free some: docker system prune",
+            ),
+        },
+        Err(why) => {
+            let fix = "systemctl status docker; where there is no engine, install one";
+            match facts.containers_only {
+                true => bad(
+                    what,
+                    why,
+                    format!("it takes containers alone, and can run nothing: {fix}"),
+                ),
+                false => lacking(what, why, format!("runs with --image go elsewhere: {fix}")),
+            }
+        }
+    }
+}
+
+/// What runs without an image can do here.
+fn isolation(facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if facts.is_shared && !facts.containers_only {
+        findings.push(lacking(
+            "isolation",
+            "runs without an image are processes of root here, which can read what others' have",
+            install::CONTAINERS_ONLY,
+        ));
+    }
+    findings.push(match facts.unconfined {
+        None => good(
+            "files",
+            "runs without an image are kept from the platform's own",
+        ),
+        Some(what) => lacking(
+            "files",
+            format!("runs without an image {what}"),
+            "boot Linux 5.19 or later, with landlock in its lsm= setting; until then share this node by containers alone",
+        ),
+    });
+    findings
+}
+
+fn container_toolkit(facts: &Facts) -> Finding {
+    let what = "container toolkit";
+    let version = facts.toolkit.as_deref().and_then(toolkit::version_in);
+    let shown = facts.toolkit.iter().flat_map(|text| text.lines()).next();
+    let shown = shown.unwrap_or("not found");
+    let install = "install nvidia-container-toolkit 1.17.8 or later";
+    match version {
+        _ if !facts.has_devices() => good(what, format!("{shown}; not needed without GPUs")),
+        Some(version) if version >= toolkit::SAFE => good(what, shown),
+        // Without a container engine the toolkit is not needed.
+        _ if facts.engine.is_err() => lacking(what, shown, install),
+        None => bad(what, shown, install),
+        Some(_) => bad(
+            what,
+            format!("{shown}, by which an image can take the node (CVE-2025-23266)"),
+            install,
+        ),
+    }
+}
+
+fn control_groups(facts: &Facts) -> Finding {
+    let what = "control groups";
+    let version = match facts.has_unified_control_groups {
+        true => "version 2",
+        false => "version 1",
+    };
+    if !facts.has_writable_control_groups {
+        return lacking(
+            what,
+            format!("{version}, and not writable"),
+            "runs without --image are held to no memory or processors: start the agent as root",
+        );
+    }
+    match facts.has_unified_control_groups || !facts.has_devices() {
+        true => good(what, version),
+        false => lacking(
+            what,
+            version,
+            "GPU memory is held by watching alone: systemd.unified_cgroup_hierarchy=1",
+        ),
+    }
+}
+
+fn mps(facts: &Facts) -> Finding {
+    match (facts.has_mps, facts.wants_mps) {
+        (true, true) => good("MPS", "there, and in use"),
+        (true, false) => good(
+            "MPS",
+            "there; with `platform agent --mps` it holds runs that share a GPU",
+        ),
+        (false, false) => good(
+            "MPS",
+            "not there; runs that share a GPU are held without it",
+        ),
+        (false, true) => lacking(
+            "MPS",
+            "not there, and the agent's settings ask for it",
+            "install the part of the driver with nvidia-cuda-mps-control; until then runs are held without it",
+        ),
+    }
+}
+
+fn python(facts: &Facts) -> Finding {
+    let version = facts.python.as_deref().and_then(toolkit::version_in);
+    let shown = facts.python.as_deref().unwrap_or("not found");
+    if version.is_none_or(|version| version < LEAST_PYTHON) {
+        return lacking(
+            "python",
+            shown,
+            "runs without --image need Python 3.9 or later: install python3 and python3-venv",
+        );
+    }
+    match facts.has_environments {
+        true => good("python", shown),
+        false => lacking(
+            "python",
+            format!("{shown}, without ensurepip"),
+            "runs that require packages fail here: install python3-venv",
+        ),
+    }
+}
+
+fn disk(facts: &Facts) -> Option<Finding> {
+    let free_mib = facts.disk_free_mib?;
+    let found = format!("{} GiB free", free_mib >> 10);
+    let fix = "free some: docker system prune; or mount a larger disk at the agent's folder";
+    Some(match free_mib {
+        _ if facts.is_disk_full => bad("disk", found, fix),
+        0..LITTLE_DISK_MIB => lacking("disk", found, fix),
+        _ => good("disk", found),
+    })
+}
+
+fn clock(facts: &Facts) -> Finding {
+    match facts.is_clock_right {
+        Some(true) => good("clock", "synchronised"),
+        Some(false) => lacking(
+            "clock",
+            "not synchronised",
+            "logs and metrics are told with its time: timedatectl set-ntp true, or see chronyc sources",
+        ),
+        None => lacking(
+            "clock",
+            "nothing here says whether it is right",
+            "logs and metrics are told with its time: install chrony or systemd-timesyncd",
+        ),
+    }
+}
+
+fn membership(facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if facts.has_left {
+        findings.push(bad(
+            "membership",
+            "its certificate has ended, for the node was off for over a day",
+            "join again: platform agent install --join-file -",
+        ));
+    }
+    if let Some(name) = &facts.joined_otherwise {
+        findings.push(bad(
+            "membership",
+            format!("it has joined as {name}, and its settings say otherwise"),
+            format!("platform agent install --replace --node {name}"),
+        ));
+    }
+    findings
+}
+
+fn coordinators(facts: &Facts) -> Vec<Finding> {
+    if facts.coordinators.is_empty() {
+        let fix = "platform agent install --url URL --join-file -";
+        return vec![lacking("coordinators", "none known", fix)];
+    }
+    let is_any_reached = facts.coordinators.iter().any(|(_, why)| why.is_none());
+    let fix = "is it up, and does a firewall let this node through?";
+    let each = facts.coordinators.iter().map(|(address, why)| match why {
+        None => good("coordinator", address),
+        // One coordinator that answers is enough.
+        Some(why) if is_any_reached => lacking("coordinator", format!("{address}: {why}"), fix),
+        Some(why) => bad("coordinator", format!("{address}: {why}"), fix),
+    });
+    each.collect()
+}
+
+/// The agent's service, and the one that holds its runs.
+fn service(facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    match facts.service.as_deref() {
+        None => {}
+        Some("inactive") if !facts.is_installed => {}
+        Some("inactive") => {
+            findings.push(bad("service", "stopped", "systemctl start platform-agent"));
+        }
+        Some("active") => findings.push(good("service", "active")),
+        Some(state) => findings.push(bad("service", state, "journalctl -u platform-agent -n 50")),
+    }
+    if facts.has_old_watchdog {
+        findings.push(lacking(
+            "watchdog",
+            "it holds runs with the program of before an upgrade",
+            install::RENEW_WATCHDOG,
+        ));
+    }
+    findings
+}

@@ -1,0 +1,16 @@
+//! The commands that run, install and maintain the coordinator, the agent and the gateway.
+
+pub mod args;
+pub mod cluster;
+pub mod doctor;
+pub mod install;
+pub mod lock;
+pub mod services;
+pub mod settings;
+pub mod startup;
+mod systemd;
+
+#[cfg(test)]
+#[path = "../../views/src/tests/fixtures.rs"]
+#[allow(dead_code, reason = "the tests of the views use the rest")]
+mod fixtures;

@@ -1,0 +1,179 @@
+//! `platform coordinator`: the coordinator without an agent, alone on its machine or one of a cluster.
+
+use crate::args::{Coordinator, First};
+use crate::lock;
+use crate::startup::{
+    certificate, check_loopback, database, local_user, log, metrics, not_started, stop_on_signal,
+};
+use crate::systemd::{Reload, stay_alive};
+use cli_client::Global;
+use cli_client::config::{self, ClientFile, write_client_file};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use coordinator::CoordinatorConfig;
+use coordinator::member::{Member, MemberError};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+const DEFAULT_PORT: u16 = 7477;
+
+const NO_DATABASE: &str = "\
+warning: this coordinator keeps experiments and books in a database of its own, and after a failover the next
+leader lacks them
+  hint: start every coordinator with the same --database: see \"Three coordinators\" in docs/install.md";
+
+/// Starts a coordinator and stays until asked to stop.
+pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outcome {
+    log(printer, &args.logging)?;
+    let home = config::home()?;
+    let data = config::data_folder(args.data, "coordinator")?;
+    let database = database(args.database.as_deref())?;
+    let has_database = database.is_some();
+    let mut held = lock::take(&data)?;
+    let is_member_already = args.first.is_none();
+    let member = match args.first {
+        None => Member::load(&data).map_err(not_a_member)?,
+        Some(First::Init { address }) => {
+            Some(Member::found(&data, &address).map_err(not_a_member)?)
+        }
+        Some(First::Join { at, address }) => {
+            let token = global.token.as_deref().unwrap_or_default();
+            let token = token.parse().map_err(|()| {
+                Failure::usage("--token is no join token, or a part of one")
+                    .allowed("plj_…, as `platform cluster token --role coordinator` prints it")
+            })?;
+            let joined = Member::join(&data, &at, &token, &address).await;
+            Some(joined.map_err(not_a_member)?)
+        }
+    };
+    let listen = args
+        .listen
+        .unwrap_or_else(|| default_listen(member.as_ref()));
+    let certificate = certificate(args.certificate.as_deref(), args.key.as_deref())?;
+    if member.is_none() {
+        check_loopback("--listen", listen)?;
+        if certificate.is_some() {
+            return Err(Failure::usage(
+                "--certificate is for coordinators of a cluster: one alone answers this machine only, without TLS",
+            )
+            .hint("begin a cluster with: platform coordinator init --address HOST:PORT --certificate FILE --key FILE"));
+        }
+    }
+    let shutdown = stop_on_signal()?;
+    // After `init` or `join` the same arguments must not run again, so SIGHUP does not restart the process.
+    let reload = is_member_already.then(|| Reload::on_hangup(shutdown.clone()));
+    let reload = reload.transpose()?;
+    let config = CoordinatorConfig {
+        data_folder: data.clone(),
+        database,
+        listen,
+        certificate,
+        lease: args.lease,
+        local_user: local_user(),
+        metrics: Some(metrics()?),
+    };
+    let coordinator = coordinator::start(config, shutdown.clone())
+        .await
+        .map_err(not_started)?;
+    let url = match &member {
+        Some(member) => format!("https://{}", member.card.address),
+        None => format!("http://{}", coordinator.address),
+    };
+    held.say(&url).map_err(on_path("write", &data))?;
+    let client = match &coordinator.admin_token {
+        Some(token) => {
+            let client = ClientFile {
+                url: url.clone(),
+                token: token.clone(),
+                authority: member
+                    .as_ref()
+                    .map(|member| member.authority.certificate_pem().to_owned()),
+            };
+            Some(write_client_file(&home, &client)?)
+        }
+        None => None,
+    };
+    if printer.json {
+        printer.event(&serde_json::json!({
+            "url": url,
+            "data": data,
+            "client": client,
+            "coordinator": member.as_ref().map(|member| member.card.id),
+        }))?;
+    } else {
+        printer.text(&ready_text(&url, &data, client.as_deref(), member.as_ref()));
+        if member.is_some() && !has_database {
+            printer.note(NO_DATABASE);
+        }
+    }
+    let ended = stay(printer, coordinator, shutdown).await?;
+    if let Some(reload) = reload {
+        reload.begin()?;
+    }
+    Ok(ended)
+}
+
+async fn stay(
+    printer: &Printer,
+    coordinator: coordinator::Coordinator,
+    shutdown: tokio_util::sync::CancellationToken,
+) -> Outcome {
+    let alive = stay_alive(|| {
+        // Blocks when the state cannot be read, so that the service manager restarts the process.
+        coordinator.live_runs();
+    });
+    let _ = shutdown.run_until_cancelled(alive).await;
+    let live = coordinator.live_runs();
+    coordinator.wait().await.map_err(not_started)?;
+    printer.note(&format!(
+        "stopped; {live} runs go on with their agents until the leases end"
+    ));
+    Ok(exit::DONE)
+}
+
+/// A member of a cluster answers on every interface, at the port by which it is known.
+fn default_listen(member: Option<&Member>) -> SocketAddr {
+    let port = member.and_then(|member| member.card.address.rsplit_once(':')?.1.parse().ok());
+    match port {
+        Some(port) => (Ipv4Addr::UNSPECIFIED, port).into(),
+        None => (Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(),
+    }
+}
+
+fn ready_text(url: &str, data: &Path, client: Option<&Path>, member: Option<&Member>) -> String {
+    let folder = data.display();
+    let token = client.map_or_else(String::new, |path| {
+        format!("  token  in {}\n", path.display())
+    });
+    match member {
+        None => format!(
+            "the coordinator is up at {url}\n  data   {folder}\n{token}next\n  \
+             platform agent --url {url} --token-file {}\n",
+            data.join("agent.token").display()
+        ),
+        Some(member) => format!(
+            "coordinator {} of the cluster is up at {url}\n  data   {folder}\n{token}next\n  \
+             platform cluster status\n  \
+             platform cluster token --role coordinator             lets one more coordinator join\n  \
+             platform cluster token --role agent --node NAME       lets the agent of a node join\n",
+            member.card.id
+        ),
+    }
+}
+
+fn not_a_member(error: MemberError) -> Failure {
+    match error {
+        MemberError::Join(platform_transport::CallError::Refused(body)) => {
+            Failure::from_server(*body)
+        }
+        MemberError::Exists { .. } => Failure::error(error.to_string())
+            .hint("start it with: platform coordinator --data DIR"),
+        MemberError::Alone { .. } => Failure::error(error.to_string()).hint(
+            "name another folder with --data, or take its state along: platform cluster snapshot save, then restore",
+        ),
+        MemberError::Forgotten { id, .. } => Failure::error(error.to_string()).hint(format!(
+            "platform cluster remove {id}, then join as a new one with an empty folder"
+        )),
+        error => Failure::error(error.to_string()),
+    }
+}

@@ -1,0 +1,315 @@
+//! `platform up`: coordinator, agent and store in one process. The agent speaks to the coordinator
+//! over loopback as a remote one would: the same code on one machine and on many.
+
+use super::gateway;
+use crate::args::{self, Logging, Node};
+use crate::lock;
+use crate::startup::{check_loopback, local_user, log, metrics, not_started, stop_on_signal};
+use agent::CoordinatorWithin;
+use clap::Args;
+use cli_client::config::{self, ClientFile, Endpoint, write_client_file};
+use cli_client::{Client, escape};
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::tables::pairs;
+use cli_output::{Paint, Printer};
+use coordinator::CoordinatorConfig;
+use platform_proto::http::NodeView;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// An agent that has not joined by then is still starting (a driver may take half a minute); the
+/// platform answers meanwhile.
+const NODE_WITHIN: Duration = Duration::from_secs(40);
+/// Workloads outlive the agent, so nothing is lost by not waiting longer for it.
+const AGENT_STOPS_WITHIN: Duration = Duration::from_secs(5);
+
+const EXAMPLES: &str = "\
+Examples:
+  # with this machine's NVIDIA devices, if any
+  platform up
+
+  # eight simulated A100 where there is none
+  platform up --devices 8xA100-80G
+
+  # mixed models
+  platform up --devices 4xA100-80G,4xT4
+
+  platform up --data /srv/platform --listen 127.0.0.1:7478
+
+Ctrl-C stops the platform, not the runs: they go on and are adopted at the next `platform up`.";
+
+/// `platform up`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Up {
+    /// Folder for everything that is kept [default: $PLATFORM_HOME/data]
+    #[arg(long, value_name = "DIR")]
+    pub data: Option<PathBuf>,
+    /// Address to answer on, loopback only; port 0 takes a free one
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:7477")]
+    pub listen: SocketAddr,
+    /// Address to serve models on, loopback only; port 0 takes a free one [default: 127.0.0.1:7480, or a
+    /// free one where that is taken]
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub serve: Option<SocketAddr>,
+    /// The node.
+    #[command(flatten)]
+    pub node: Node,
+    /// How long a node may be unheard before its runs are stopped there and started elsewhere: 2s to 1h
+    #[arg(long, value_name = "TIME", value_parser = args::lease, default_value = "30s")]
+    pub lease: Duration,
+    /// How to log.
+    #[command(flatten)]
+    pub logging: Logging,
+}
+
+/// Starts everything and stays until asked to stop.
+pub async fn run(printer: &Printer, args: Up) -> Outcome {
+    log(printer, &args.logging)?;
+    let home = config::home()?;
+    args.node.check()?;
+    check_loopback("--listen", args.listen)?;
+    let data = args.data.unwrap_or_else(|| home.join("data"));
+    reject_coordinator_folder(&data)?;
+    let mut held = lock::take(&data)?;
+    let data = data.canonicalize().map_err(on_path("open", &data))?;
+    let shutdown = stop_on_signal()?;
+    let config = CoordinatorConfig {
+        data_folder: data.join("coordinator"),
+        database: None,
+        listen: args.listen,
+        certificate: None,
+        lease: args.lease,
+        local_user: local_user(),
+        metrics: Some(metrics()?),
+    };
+    // The coordinator must still run when the agent sends its last report, so it is cancelled separately.
+    let coordinator_stops = tokio_util::sync::CancellationToken::new();
+    let coordinator_within = CoordinatorWithin::about_to_start(args.lease);
+    let coordinator = coordinator::start(config, coordinator_stops.clone())
+        .await
+        .map_err(not_started)?;
+    let url = format!("http://{}", coordinator.address);
+    held.say(&url).map_err(on_path("write", &data))?;
+    let (Some(admin_token), Some(agent_token), Some(gateway_token)) = (
+        &coordinator.admin_token,
+        &coordinator.agent_token,
+        &coordinator.gateway_token,
+    ) else {
+        return Err(Failure::error(format!(
+            "{} holds a coordinator of a cluster",
+            data.join("coordinator").display()
+        ))
+        .hint("start it with: platform coordinator --data DIR"));
+    };
+    let agent_data = data.join("agent");
+    let mut config = args.node.agent(&url, agent_token.as_str(), &agent_data)?;
+    config.coordinator_within = Some(coordinator_within);
+    config.owner = Some(local_user());
+    config.binds.private.push(data.clone());
+    config.binds.check().map_err(Failure::usage)?;
+    let name = config.node.clone();
+    let mut agent = tokio::spawn(agent::run(config, shutdown.clone()));
+    let gateway = gateway::beside(&url, gateway_token, args.serve, shutdown.clone()).await?;
+    let (client, client_path) = own_client(&home, &url, admin_token)?;
+    let node = tokio::select! {
+        biased;
+        () = shutdown.cancelled() => None,
+        node = joined(&client, &name) => node,
+        ended = &mut agent => {
+            let failure = agent_failure(ended);
+            coordinator_stops.cancel();
+            coordinator.wait().await.map_err(not_started)?;
+            return Err(failure);
+        }
+    };
+    if !shutdown.is_cancelled() {
+        let serves = format!("http://{}", gateway.address);
+        let addresses = (url.as_str(), serves.as_str());
+        ready(
+            printer,
+            addresses,
+            node.as_ref(),
+            args.node.pool(),
+            &data,
+            &client_path,
+        )?;
+    }
+    let failed = tokio::select! {
+        // Checked first: after a stop signal the agent may have ended already, which is no failure.
+        biased;
+        () = shutdown.cancelled() => None,
+        ended = &mut agent => Some(agent_failure(ended)),
+    };
+    shutdown.cancel();
+    if failed.is_none() {
+        let _ = tokio::time::timeout(AGENT_STOPS_WITHIN, &mut agent).await;
+    }
+    gateway.wait().await;
+    let live = coordinator.live_runs();
+    coordinator_stops.cancel();
+    coordinator.wait().await.map_err(not_started)?;
+    if let Some(failure) = failed {
+        return Err(failure);
+    }
+    printer.note(&match live {
+        0 => "stopped; no run was alive".to_owned(),
+        1 => "stopped; 1 run goes on and is adopted at the next `platform up`".to_owned(),
+        live => {
+            format!("stopped; {live} runs go on and are adopted at the next `platform up`")
+        }
+    });
+    Ok(exit::DONE)
+}
+
+/// Starting there would show an empty platform next to the real data, as after `cluster restore --data`.
+fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
+    if !data.join("raft").is_dir() || data.join("coordinator").exists() {
+        return Ok(());
+    }
+    let data = data.display();
+    Err(Failure::usage(format!(
+        "{data} is the data folder of a coordinator, not of `platform up`"
+    ))
+    .hint(format!(
+        "move its content to {data}/coordinator, or start: platform coordinator --data {data}"
+    )))
+}
+
+/// A client for whoever started the platform, and the file by which other commands find it.
+fn own_client(home: &Path, url: &str, token: &str) -> Result<(Client, PathBuf), Failure> {
+    let file = ClientFile {
+        url: url.to_owned(),
+        token: token.to_owned(),
+        authority: None,
+    };
+    let path = write_client_file(home, &file)?;
+    let client = Client::new(Endpoint {
+        url: file.url,
+        token: file.token,
+        authority: None,
+    })?;
+    Ok((client, path))
+}
+
+fn agent_failure(ended: Result<Result<(), agent::AgentError>, tokio::task::JoinError>) -> Failure {
+    match ended {
+        Ok(Ok(())) => Failure::error("the agent stopped by itself"),
+        Ok(Err(error)) => Failure::error(format!("the agent stopped: {error}")),
+        Err(error) => Failure::error(format!("the agent stopped: {error}")),
+    }
+}
+
+/// The node as the coordinator sees it, once it has joined.
+async fn joined(client: &Client, node: &str) -> Option<NodeView> {
+    let deadline = Instant::now() + NODE_WITHIN;
+    let path = format!("/v1/nodes/{}", escape(node));
+    while Instant::now() < deadline {
+        if let Ok(view) = client.get::<NodeView>(&path).await
+            && view.heard_ago_ms.is_some()
+        {
+            return Some(view);
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    None
+}
+
+fn ready(
+    printer: &Printer,
+    (url, serves): (&str, &str),
+    node: Option<&NodeView>,
+    pool: &str,
+    data: &Path,
+    client: &Path,
+) -> Result<(), Failure> {
+    if printer.json {
+        return printer.event(
+            &serde_json::json!({ "url": url, "serves": serves, "data": data, "client": client, "node": node }),
+        );
+    }
+    printer.text(&ready_text(
+        (url, serves),
+        node,
+        pool,
+        &data.display().to_string(),
+        &client.display().to_string(),
+        printer.out,
+    ));
+    Ok(())
+}
+
+/// The first thing a new user reads.
+fn ready_text(
+    (url, serves): (&str, &str),
+    node: Option<&NodeView>,
+    pool: &str,
+    data: &str,
+    client: &str,
+    paint: Paint,
+) -> String {
+    let devices = node.map_or_else(
+        || "not known yet: the node is still joining".to_owned(),
+        devices_text,
+    );
+    let name = node
+        .map(|node| format!("{}, pool {pool}", node.name))
+        .unwrap_or_default();
+    let head = pairs(&[
+        ("devices", devices),
+        ("node", name),
+        ("data", data.to_owned()),
+        ("token", format!("in {client}")),
+        ("models", format!("served at {serves}")),
+    ]);
+    let head: String = head.lines().map(|line| format!("  {line}\n")).collect();
+    format!(
+        "{} at {url}\n{head}next\n  platform start          a first model behind a URL, step by step\n  \
+         platform run train.py   run a script of this folder, or of any other\n  \
+         platform ps             what runs and what waits\n\
+         Ctrl-C stops the platform; runs go on and are adopted at the next `platform up`\n",
+        paint.bold("the platform is up")
+    )
+}
+
+fn devices_text(node: &NodeView) -> String {
+    let mut models: BTreeMap<(&str, bool), u64> = BTreeMap::new();
+    for device in &node.devices {
+        *models.entry((&device.model, device.simulated)).or_default() += 1;
+    }
+    if models.is_empty() {
+        return "none; `platform up --devices 8xA100-80G` simulates some".to_owned();
+    }
+    let shown: Vec<String> = models
+        .iter()
+        .map(|((model, simulated), count)| {
+            format!(
+                "{count}x{}{}",
+                cli_output::tables::plain(model),
+                if *simulated { " (simulated)" } else { "" }
+            )
+        })
+        .collect();
+    shown.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ready_block_says_what_is_simulated_and_what_to_do_next() {
+        let mut node = crate::fixtures::node();
+        node.name = "desk".to_owned();
+        insta::assert_snapshot!(ready_text(
+            ("http://127.0.0.1:7477", "http://127.0.0.1:7480"),
+            Some(&node),
+            "default",
+            "HOME/data",
+            "HOME/client.json",
+            Paint::default()
+        ));
+    }
+}

@@ -1,0 +1,381 @@
+//! One TOML file for each process that stays. Its keys are the flags of the process' command, so that both are
+//! checked, and explained, by the same words.
+
+use crate::args::Service;
+use clap::{Arg, Args, Command, CommandFactory, Parser};
+use cli_client::Global;
+use cli_output::failure::{Failure, Outcome, exit, read_text};
+use cli_output::{Colour, Printer};
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+use toml::{Table, Value};
+
+const SERVICES: [&str; 3] = ["agent", "coordinator", "gateway"];
+/// Flags that are about one call and not about the process.
+const NO_KEYS: [&str; 8] = [
+    "config",
+    "join",
+    "join-file",
+    "json",
+    "quiet",
+    "color",
+    "help",
+    "version",
+];
+/// Flags with a value that may stand before the command.
+const BEFORE: [&str; 4] = ["--url", "--token", "--token-file", "--color"];
+const COLUMNS: usize = 100;
+
+/// The command line of a process that reads settings.
+#[derive(Debug, Parser)]
+#[command(name = "platform")]
+struct Started {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    service: Service,
+}
+
+/// `platform check-settings`.
+#[derive(Debug, Args)]
+pub struct CheckSettings {
+    /// Whose they are
+    #[arg(value_name = "SERVICE", value_parser = ["agent", "coordinator", "gateway"])]
+    pub service: String,
+    /// Settings in a TOML file
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+}
+
+/// `platform check-settings`.
+pub fn run(args: &CheckSettings) -> Outcome {
+    check_text(&args.service, &args.file, &read_text(&args.file)?)?;
+    Ok(exit::DONE)
+}
+
+/// The command line with what its settings file says in front of its own flags, which therefore count.
+///
+/// # Errors
+///
+/// The file cannot be read, or says something that its command does not know.
+pub fn expand(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
+    let Some((at, service)) = service(&arguments) else {
+        return Ok(arguments);
+    };
+    let Some(path) = file(&arguments[at + 1..]) else {
+        return Ok(arguments);
+    };
+    let text = read_text(&path)?;
+    let flags = flags(service, &text).map_err(|failure| about(&path, failure))?;
+    arguments.splice(at + 1..at + 1, flags.into_iter().map(OsString::from));
+    Ok(arguments)
+}
+
+fn about(path: &Path, mut failure: Failure) -> Failure {
+    failure.body.message = format!("{}: {}", path.display(), failure.body.message);
+    failure
+}
+
+/// Where the command stands, if it is one with settings.
+fn service(arguments: &[OsString]) -> Option<(usize, &'static str)> {
+    let mut at = 1;
+    while arguments.get(at)?.as_encoded_bytes().starts_with(b"-") {
+        at += if BEFORE.iter().any(|flag| arguments[at] == *flag) {
+            2
+        } else {
+            1
+        };
+    }
+    let mut services = SERVICES.into_iter();
+    let service = services.find(|service| arguments[at] == *service)?;
+    Some((at, service))
+}
+
+fn file(arguments: &[OsString]) -> Option<PathBuf> {
+    arguments.iter().enumerate().find_map(|(at, argument)| {
+        if argument == "--config" {
+            return arguments.get(at + 1).map(PathBuf::from);
+        }
+        let path = argument.as_encoded_bytes().strip_prefix(b"--config=")?;
+        Some(PathBuf::from(String::from_utf8_lossy(path).into_owned()))
+    })
+}
+
+/// What the settings file of a service says, by key.
+///
+/// # Errors
+///
+/// It is no TOML, or has a key that the service does not know.
+pub fn said(service: &str, path: &Path, text: &str) -> Result<Table, Failure> {
+    table(service, text).map_err(|failure| about(path, failure))
+}
+
+fn table(service: &str, text: &str) -> Result<Table, Failure> {
+    let table: Table = text.parse().map_err(|error: toml::de::Error| {
+        Failure::usage(error.to_string().trim_end().to_owned())
+    })?;
+    let command = command(service);
+    let known: Vec<String> = keys(&command).map(key).collect();
+    if let Some(name) = table.keys().find(|name| !known.contains(name)) {
+        let failure = Failure::usage(format!("`platform {service}` has no setting `{name}`"));
+        return Err(failure.allowed(known.join(", ")));
+    }
+    Ok(table)
+}
+
+/// What a file says, as flags.
+fn flags(service: &str, text: &str) -> Result<Vec<String>, Failure> {
+    let mut flags = Vec::new();
+    for (name, value) in &table(service, text)? {
+        let flag = format!("--{}", name.replace('_', "-"));
+        let values = match value {
+            Value::Boolean(true) => {
+                flags.push(flag);
+                continue;
+            }
+            Value::Boolean(false) => continue,
+            Value::Array(values) => values.as_slice(),
+            one => std::slice::from_ref(one),
+        };
+        for value in values {
+            let value = match value {
+                Value::String(text) => text.clone(),
+                Value::Integer(number) => number.to_string(),
+                Value::Float(number) => number.to_string(),
+                _ => {
+                    let failure = Failure::usage(format!("`{name}` is {}", value.type_str()));
+                    return Err(failure.allowed("a text, a number, or a list of them"));
+                }
+            };
+            flags.push(format!("{flag}={value}"));
+        }
+    }
+    Ok(flags)
+}
+
+/// The command of a service, with the flags of every command.
+fn command(name: &str) -> Command {
+    let mut all = Started::command();
+    all.build();
+    let found = all.find_subcommand(name);
+    found.cloned().unwrap_or_default()
+}
+
+fn keys(command: &Command) -> impl Iterator<Item = &Arg> {
+    command.get_arguments().filter(|argument| {
+        let name = argument.get_long().unwrap_or_default();
+        !name.is_empty() && !NO_KEYS.contains(&name)
+    })
+}
+
+fn key(argument: &Arg) -> String {
+    argument.get_long().unwrap_or_default().replace('-', "_")
+}
+
+/// A settings file with these set, and every other key explained but those that are left out.
+pub fn template(service: &str, set: &Table, left_out: &[&str]) -> String {
+    let mut text = format!(
+        "# Settings of `platform {service}`. Each is a flag of that command, and one given there counts before this file.\n"
+    );
+    let command = command(service);
+    let told = |argument: &&Arg| {
+        let key = key(argument);
+        set.contains_key(&key) || !left_out.contains(&key.as_str())
+    };
+    for argument in keys(&command).filter(told) {
+        let help = argument
+            .get_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        text.push('\n');
+        text.push_str(&comment(&help));
+        let key = key(argument);
+        let line = match set.get(&key) {
+            Some(value) => format!("{key} = {value}\n"),
+            None => format!("# {key} = {}\n", example(argument)),
+        };
+        text.push_str(&line);
+    }
+    text
+}
+
+fn example(argument: &Arg) -> String {
+    if !argument.get_action().takes_values() {
+        return "true".to_owned();
+    }
+    let default = argument
+        .get_default_values()
+        .first()
+        .map(|value| value.to_string_lossy());
+    let named = argument.get_value_names().and_then(|names| names.first());
+    let text = default.unwrap_or_else(|| named.map_or("…", |name| name.as_str()).into());
+    Value::from(text.as_ref()).to_string()
+}
+
+/// Lines that a person can read.
+fn comment(text: &str) -> String {
+    let mut lines = vec![String::from("#")];
+    for word in text.split_whitespace() {
+        if lines
+            .last()
+            .is_some_and(|line| line.chars().count() + word.chars().count() >= COLUMNS)
+        {
+            lines.push(String::from("#"));
+        }
+        if let Some(line) = lines.last_mut() {
+            line.push(' ');
+            line.push_str(word);
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
+/// Whether these settings have this on.
+pub fn is_on(settings: &Table, key: &str) -> bool {
+    settings.get(key).and_then(Value::as_bool) == Some(true)
+}
+
+/// Checks that a process could start again with these arguments and its settings as they are now.
+///
+/// # Errors
+///
+/// What it would say instead of starting.
+pub fn check(arguments: Vec<OsString>) -> Result<(), Failure> {
+    could_start(expand(arguments)?)
+}
+
+/// Whether a service could be started with a settings file that says this.
+///
+/// # Errors
+///
+/// What it would say instead of starting.
+pub fn check_text(service: &str, path: &Path, text: &str) -> Result<(), Failure> {
+    let start = ["platform".to_owned(), service.to_owned()];
+    flags(service, text)
+        .map(|flags| start.into_iter().chain(flags).map(OsString::from))
+        .and_then(|arguments| could_start(arguments.collect()))
+        .map_err(|failure| about(path, failure))
+}
+
+fn could_start(arguments: Vec<OsString>) -> Result<(), Failure> {
+    let started = Started::try_parse_from(arguments).map_err(|error| {
+        // What follows is about the command line.
+        let said = error.to_string();
+        let said = said.split("\n\n").next().unwrap_or_default();
+        Failure::usage(said.trim_start_matches("error: "))
+    })?;
+    let printer = Printer::new(false, true, Colour::Never);
+    let global = started.global.with_token(&printer)?;
+    started.service.check(&global)
+}
+
+/// The program that this process was started from, also after another has taken its place on the disk.
+pub fn program(started_as: &OsStr) -> PathBuf {
+    let given = PathBuf::from(started_as);
+    if given.is_absolute() {
+        return given;
+    }
+    let own = std::env::current_exe().unwrap_or(given);
+    let text = own.to_string_lossy();
+    text.strip_suffix(" (deleted)")
+        .map_or(own.clone(), PathBuf::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> Vec<OsString> {
+        text.split_whitespace().map(OsString::from).collect()
+    }
+
+    #[test]
+    fn settings_stand_before_the_flags_that_are_given_so_that_those_count() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("agent.toml");
+        let text = "pool = \"a100\"\ndevices = [\"8xT4\", \"2xL4\"]\nlog_format = \"json\"\n";
+        std::fs::write(&path, text).unwrap();
+        let given = format!(
+            "platform --url http://x agent --pool b200 --config {}",
+            path.display()
+        );
+        let expanded = expand(words(&given)).unwrap();
+        let expected = format!(
+            "platform --url http://x agent --devices=8xT4 --devices=2xL4 --log-format=json --pool=a100 --pool b200 --config {}",
+            path.display()
+        );
+        assert_eq!(expanded, words(&expected));
+        check(words(&given)).unwrap();
+        for wrong in ["metrics = \"0.0.0.0:9400\"", "devices = \"8xA100-\""] {
+            std::fs::write(&path, wrong).unwrap();
+            assert!(check(words(&given)).is_err(), "{wrong}");
+        }
+        std::fs::write(&path, text).unwrap();
+        let of_another = ["platform run agent", "--config x"].join(" ");
+        for other in [of_another.as_str(), "platform agent --pool x", "platform"] {
+            assert_eq!(expand(words(other)).unwrap(), words(other));
+        }
+    }
+
+    #[test]
+    fn what_the_command_does_not_know_is_refused_with_what_it_knows() {
+        let refused = |text: &str| flags("agent", text).unwrap_err().to_string();
+        let unknown = refused("pol = 1");
+        assert!(
+            unknown.contains("`pol`") && unknown.contains("pool"),
+            "{unknown}"
+        );
+        assert!(refused("[pool]\na = 1").contains("`pool` is table"));
+        assert!(
+            refused("pool = ").contains("TOML"),
+            "{}",
+            refused("pool = ")
+        );
+        assert_eq!(flags("agent", "").unwrap(), [] as [String; 0]);
+    }
+
+    #[test]
+    fn settings_with_which_a_service_would_not_start_are_told_with_their_file() {
+        let path = Path::new("/etc/its.toml");
+        for (service, wrong, words) in [
+            ("coordinator", "lisen = \"127.0.0.1:1\"", "`lisen`"),
+            ("coordinator", "listen = \"here\"", "--listen"),
+            ("coordinator", "database = \"mysql://x\"", "postgres://"),
+            ("gateway", "listen = \"0.0.0.0:443\"", "certificate"),
+            ("gateway", "log = \"gateway=loud\"", "`gateway=loud`"),
+            ("gateway", "url = \"http://127.0.0.1:1\"", "no token"),
+            ("agent", "metrics = \"0.0.0.0:9400\"", "--metrics"),
+        ] {
+            let told = check_text(service, path, wrong).unwrap_err().to_string();
+            assert!(told.starts_with("/etc/its.toml: "), "{told}");
+            assert!(told.contains(words), "{told}");
+            assert!(!told.contains("--help"), "{told}");
+        }
+        for service in SERVICES {
+            let right = "log = \"info\"\nurl = \"http://127.0.0.1:1\"\ntoken = \"t\"";
+            check_text(service, path, right).unwrap();
+        }
+    }
+
+    #[test]
+    fn every_setting_is_explained_and_its_example_is_one_that_is_taken() {
+        for service in SERVICES {
+            let text = template(service, &Table::new(), &[]);
+            let examples: Vec<&str> = text
+                .lines()
+                .filter_map(|line| line.strip_prefix("# "))
+                .filter(|line| {
+                    line.split_once(" = ")
+                        .is_some_and(|(key, _)| !key.contains(' '))
+                })
+                .collect();
+            assert_eq!(examples.len(), keys(&command(service)).count(), "{text}");
+            let taken = flags(service, &examples.join("\n")).unwrap();
+            assert_eq!(taken.len(), examples.len());
+        }
+        let set = "mps = true\nnode = 'rig \"7\"'\ndevices = ['8xT4', '2xL4']\ndata = '/srv'";
+        let set: Table = set.parse().unwrap();
+        let text = template("agent", &set, &["data"]);
+        assert_eq!(said("agent", Path::new("agent.toml"), &text).unwrap(), set);
+    }
+}

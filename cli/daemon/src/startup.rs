@@ -1,0 +1,332 @@
+//! Start-up steps that the services share: option checks, logging, metrics and signal handling.
+
+use crate::args::{LogFormat, Logging, Node, Service};
+use agent::telemetry::DeviceSource;
+use agent::{AgentConfig, Binds, MetricsEndpoint, Standing};
+use cli_client::{Global, config};
+use cli_output::Printer;
+use cli_output::failure::{Failure, on_path};
+use coordinator::Database;
+use gateway::GatewayError;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use platform_transport::Certificate;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+use tracing_subscriber::EnvFilter;
+
+impl Service {
+    /// Whether the process could start with these flags, as far as that can be said without starting it.
+    ///
+    /// # Errors
+    ///
+    /// What it would say instead.
+    pub fn check(self, global: &Global) -> Result<(), Failure> {
+        let logging = match &self {
+            Self::Coordinator(args) => &args.logging,
+            Self::Agent(args) => &args.logging,
+            Self::Gateway(args) => &args.logging,
+        };
+        log_filter(&logging.log)?;
+        match self {
+            Self::Coordinator(args) => database(args.database.as_deref()).map(drop),
+            Self::Agent(args) => args.node.check(),
+            Self::Gateway(args) => {
+                gateway::check_address(args.listen, args.certificate.is_some())
+                    .map_err(gateway_not_started)?;
+                global.endpoint().map(drop)
+            }
+        }
+    }
+}
+
+/// What to log, as it stands on the command line.
+fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
+    EnvFilter::try_new(text).map_err(|error| {
+        Failure::usage(format!("`{text}` is not a log filter: {error}"))
+            .allowed("error, warn, info, debug, trace, or target=level,target=level")
+    })
+}
+
+/// Starts logging to standard error.
+pub(crate) fn log(printer: &Printer, logging: &Logging) -> Result<(), Failure> {
+    let subscriber = tracing_subscriber::fmt()
+        .with_env_filter(log_filter(&logging.log)?)
+        .with_writer(std::io::stderr)
+        .with_ansi(printer.err.on);
+    let started = match logging.log_format {
+        LogFormat::Text => subscriber.try_init(),
+        LogFormat::Json => subscriber.json().with_ansi(false).try_init(),
+    };
+    started.map_err(|error| Failure::error(format!("cannot start logging: {error}")))
+}
+
+impl Node {
+    /// Refuses what cannot be true of a node.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        if let Some(address) = self.metrics {
+            check_loopback("--metrics", address)?;
+        }
+        self.device_source().map(drop)
+    }
+
+    fn device_source(&self) -> Result<DeviceSource, Failure> {
+        devices(&self.devices, self.simulated_readings.clone())
+    }
+
+    pub(crate) fn pool(&self) -> &str {
+        self.pool.as_deref().unwrap_or("default")
+    }
+
+    /// How its agent is to run, for a coordinator at `url`.
+    pub(crate) fn agent(
+        &self,
+        url: &str,
+        standing: impl Into<Standing>,
+        data: &Path,
+    ) -> Result<AgentConfig, Failure> {
+        let standing: Standing = standing.into();
+        let joined_as = match &standing {
+            Standing::Certificate(member) => member.node(),
+            Standing::Token(_) => None,
+        };
+        let name = self.node.clone().or(joined_as).unwrap_or_else(host_name);
+        let mut config = AgentConfig::new(url, standing, name, data).map_err(|error| {
+            Failure::error(format!("cannot find this program's own file: {error}"))
+        })?;
+        config.pool = self.pool().to_owned();
+        config.rack.clone_from(&self.rack);
+        config.registry.clone_from(&self.registry);
+        config.devices = self.device_source()?;
+        config.containers_only = self.containers_only;
+        config.confined = !self.unconfined;
+        config.mps = self.mps;
+        config.binds = Binds {
+            shown: self.bind.clone(),
+            private: [Ok(data.to_owned()), config::home()]
+                .into_iter()
+                .filter_map(|own| std::path::absolute(own.ok()?).ok())
+                .collect(),
+        };
+        config.metrics = self.metrics.map(|address| MetricsEndpoint {
+            address,
+            process: counted,
+        });
+        Ok(config)
+    }
+}
+
+static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
+
+/// What this process has counted, as text of Prometheus.
+fn counted() -> String {
+    RECORDER
+        .get()
+        .map(PrometheusHandle::render)
+        .unwrap_or_default()
+}
+
+/// Records metrics for `GET /metrics`, once in a process.
+pub(crate) fn metrics() -> Result<PrometheusHandle, Failure> {
+    let handle = PrometheusBuilder::new()
+        .install_recorder()
+        .map_err(|error| Failure::error(format!("cannot record metrics: {error}")))?;
+    let _ = RECORDER.set(handle.clone());
+    let upkeep = handle.clone();
+    tokio::spawn(async move {
+        // Keeps histograms from growing between two scrapes.
+        let mut every = tokio::time::interval(Duration::from_secs(5));
+        loop {
+            every.tick().await;
+            upkeep.run_upkeep();
+        }
+    });
+    Ok(handle)
+}
+
+/// Ends when the process is asked to stop; a second time ends the process at once.
+pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
+    let cannot =
+        |error: std::io::Error| Failure::error(format!("cannot listen for signals: {error}"));
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
+    let shutdown = CancellationToken::new();
+    let asked = shutdown.clone();
+    tokio::spawn(async move {
+        for first in [true, false] {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+            if !first {
+                // Everything acknowledged is on disk: a hard end loses nothing.
+                std::process::exit(130);
+            }
+            asked.cancel();
+        }
+    });
+    Ok(shutdown)
+}
+
+/// Devices as they stand on the command line; all of it or nothing.
+fn devices(asked: &[String], readings: Option<PathBuf>) -> Result<DeviceSource, Failure> {
+    if asked.is_empty() {
+        return Ok(DeviceSource::Auto);
+    }
+    if asked.len() == 1 && asked[0] == "none" {
+        return Ok(DeviceSource::None);
+    }
+    asked
+        .iter()
+        .map(|text| {
+            text.parse().map_err(|error| {
+                Failure::usage(format!("--devices {text}: {error}"))
+                    .allowed("NxMODEL-MEMORY, as 8xA100-80G; or none")
+            })
+        })
+        .collect::<Result<Vec<_>, _>>()
+        .map(|groups| DeviceSource::Simulated { groups, readings })
+}
+
+/// The host's own name, as one of a node.
+fn host_name() -> String {
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .to_lowercase();
+    let plain: String = host
+        .chars()
+        .map(|c| {
+            if c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.' {
+                c
+            } else {
+                '-'
+            }
+        })
+        .collect();
+    let plain = plain.trim_matches(['-', '.', '_']).to_owned();
+    if plain.is_empty() {
+        "local".to_owned()
+    } else {
+        plain
+    }
+}
+
+/// Who the local administrator's token speaks for.
+pub(crate) fn local_user() -> String {
+    let named = ["USER", "LOGNAME"]
+        .iter()
+        .find_map(|name| std::env::var(name).ok())
+        .unwrap_or_default();
+    let plain: String = named
+        .to_lowercase()
+        .chars()
+        .filter(|c| c.is_ascii_alphanumeric() || *c == '-' || *c == '_' || *c == '.')
+        .collect();
+    if plain.is_empty() {
+        "local".to_owned()
+    } else {
+        plain
+    }
+}
+
+/// Nothing listens beyond loopback without TLS, and this version has none.
+pub(crate) fn check_loopback(flag: &str, listen: SocketAddr) -> Result<(), Failure> {
+    if listen.ip().is_loopback() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "{flag} {listen} is reachable from other machines, and there is no TLS yet"
+    ))
+    .allowed(format!("127.0.0.1:{0} or [::1]:{0}", listen.port()))
+    .hint(format!(
+        "from another machine: ssh -L {0}:127.0.0.1:{0} HOST",
+        listen.port()
+    )))
+}
+
+/// Why a coordinator did not start, with what to do.
+pub(crate) fn not_started(error: coordinator::CoordinatorError) -> Failure {
+    let in_use = matches!(&error, coordinator::CoordinatorError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
+    let failure = Failure::error(error.to_string());
+    if in_use {
+        failure.hint("another program has this port; choose one with --listen 127.0.0.1:PORT (0: any free one)")
+    } else {
+        failure
+    }
+}
+
+/// The database with this URL, if one is named.
+pub(crate) fn database(url: Option<&str>) -> Result<Option<Database>, Failure> {
+    url.map(Database::postgres)
+        .transpose()
+        .map_err(|error| Failure::usage(error.to_string()))
+}
+
+/// What to show callers who trust it by themselves, if files are named.
+pub(crate) fn certificate(
+    chain: Option<&Path>,
+    key: Option<&Path>,
+) -> Result<Option<Certificate>, Failure> {
+    let read = |path: &Path| std::fs::read_to_string(path).map_err(on_path("read", path));
+    let (Some(chain), Some(key)) = (chain, key) else {
+        return Ok(None);
+    };
+    Ok(Some(Certificate {
+        chain: read(chain)?,
+        key: read(key)?,
+    }))
+}
+
+/// Why a gateway did not start, with what to do.
+pub(crate) fn gateway_not_started(error: GatewayError) -> Failure {
+    let is_taken = matches!(&error, GatewayError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
+    let failure = Failure::error(format!("the gateway cannot start: {error}"));
+    if is_taken {
+        failure.hint("another program has this port; choose another (0: any free one)")
+    } else {
+        failure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_listens_beyond_loopback() {
+        assert_eq!(
+            check_loopback("--listen", "127.0.0.1:0".parse().unwrap()),
+            Ok(())
+        );
+        assert_eq!(
+            check_loopback("--listen", "[::1]:7477".parse().unwrap()),
+            Ok(())
+        );
+        insta::assert_snapshot!(check_loopback("--listen", "0.0.0.0:7477".parse().unwrap()).unwrap_err(), @r"
+        --listen 0.0.0.0:7477 is reachable from other machines, and there is no TLS yet
+          allowed: 127.0.0.1:7477 or [::1]:7477
+          hint: from another machine: ssh -L 7477:127.0.0.1:7477 HOST
+        ");
+    }
+
+    #[test]
+    fn devices_are_simulated_only_when_asked_for() {
+        assert_eq!(devices(&[], None).unwrap(), DeviceSource::Auto);
+        assert_eq!(
+            devices(&["none".to_owned()], None).unwrap(),
+            DeviceSource::None
+        );
+        assert!(
+            matches!(devices(&["8xA100-80G".to_owned(), "2xT4".to_owned()], None).unwrap(), DeviceSource::Simulated { groups, .. } if groups.len() == 2)
+        );
+        assert_eq!(
+            devices(&["A100".to_owned()], None).unwrap_err().exit,
+            cli_output::failure::exit::USAGE
+        );
+    }
+}

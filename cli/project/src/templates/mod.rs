@@ -1,0 +1,326 @@
+//! Project templates: what there is, what each asks, and the files of a project made from one.
+//!
+//! A folder of templates, such as `templates/` of this repository, has one folder for each: `NAME/` has `template.toml` and the files of the project. They are copied as they are, but for those that end
+//! in `.jinja`: the values of the template's variables go there, and only into YAML and JSON, where each is written as a
+//! JSON value. So no text that somebody types becomes code.
+
+pub mod company;
+
+use cli_output::failure::{Failure, read_text};
+use include_dir::{Dir, DirEntry, include_dir};
+use minijinja::{Environment, UndefinedBehavior};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+static BUILT_IN: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../templates");
+
+/// What a project remembers of its beginning, in its folder.
+pub const RECORD: &str = ".platform.json";
+/// Ending of the files that the variables go into.
+const RENDERED: &str = "jinja";
+const ABOUT: &str = "template.toml";
+/// What Python leaves in a folder of code.
+const LEFT_BY_TOOLS: [&str; 3] = ["__pycache__", ".pytest_cache", ".ruff_cache"];
+
+/// `template.toml`.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct About {
+    /// One sentence.
+    pub description: String,
+    /// What a run with real data costs: `$2–10 on CPU`.
+    pub cost: String,
+    /// How long it takes: `2–6 hours`.
+    pub time: String,
+    /// What a project is asked.
+    #[serde(default)]
+    pub variables: BTreeMap<String, Variable>,
+}
+
+/// Something that differs between projects of a template.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Variable {
+    /// What it takes.
+    #[serde(rename = "type")]
+    pub kind: Kind,
+    /// Its value unless somebody says another.
+    pub default: Value,
+    /// For people.
+    pub description: String,
+}
+
+/// What a variable takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// Any text.
+    Text,
+    /// The path of a file or folder.
+    Path,
+    /// A whole number.
+    Integer,
+}
+
+/// `.platform.json`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Record {
+    /// Its models are registered by this name.
+    pub project_name: String,
+    /// Template that it was made from.
+    pub template: String,
+    /// When, in UTC.
+    pub created_at: String,
+    /// The values that its template was filled with.
+    pub variables: Map<String, Value>,
+}
+
+/// A file with its path in the folder of templates, or in the project.
+pub type File = (PathBuf, Cow<'static, [u8]>);
+
+/// A template.
+pub struct Template {
+    /// Name.
+    pub name: String,
+    /// What it is, and what it asks.
+    pub about: About,
+    /// Files of the project, by their path in it.
+    files: Vec<File>,
+}
+
+/// The templates of this program, by name.
+pub fn built_in() -> Result<Vec<Template>, Failure> {
+    let mut files = Vec::new();
+    collect(&BUILT_IN, &mut files);
+    of_files(files).into_iter().collect()
+}
+
+fn collect(folder: &'static Dir<'static>, files: &mut Vec<File>) {
+    for entry in folder.entries() {
+        match entry {
+            DirEntry::Dir(folder) => collect(folder, files),
+            DirEntry::File(file) => {
+                files.push((file.path().to_owned(), Cow::Borrowed(file.contents())));
+            }
+        }
+    }
+}
+
+/// The template of a name.
+pub fn named(mut all: Vec<Template>, name: &str) -> Result<Template, Failure> {
+    match all.iter().position(|template| template.name == name) {
+        Some(at) => Ok(all.swap_remove(at)),
+        None => {
+            let names: Vec<&str> = all.iter().map(|template| &*template.name).collect();
+            Err(Failure::not_found(format!("there is no template `{name}`"))
+                .allowed(names.join(", "))
+                .hint("platform new says what each is for"))
+        }
+    }
+}
+
+/// The templates in a folder, each with what is wrong with it: every folder there is one. Files
+/// beside them are for people, and hidden folders for tools.
+pub fn of_files(files: Vec<File>) -> Vec<Result<Template, Failure>> {
+    let mut by_name: BTreeMap<String, Vec<File>> = BTreeMap::new();
+    for (path, content) in files {
+        let mut parts = path.iter();
+        let name = parts
+            .next()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        let rest: PathBuf = parts.collect();
+        let is_left_by_tools = |part: &OsStr| LEFT_BY_TOOLS.iter().any(|left| part == *left);
+        let is_hidden = name.starts_with('.') || rest.as_os_str().is_empty();
+        if !is_hidden && !rest.iter().any(is_left_by_tools) {
+            by_name.entry(name).or_default().push((rest, content));
+        }
+    }
+    let read = |(name, files)| Template::read(name, files);
+    by_name.into_iter().map(read).collect()
+}
+
+impl Template {
+    fn read(name: String, files: Vec<File>) -> Result<Template, Failure> {
+        let wrong = |why: String| Failure::error(format!("template {name}: {why}"));
+        let about = files.iter().find(|(path, _)| path == Path::new(ABOUT));
+        let (_, about) = about.ok_or_else(|| wrong(format!("{ABOUT} is missing")))?;
+        let about: About = toml::from_str(&String::from_utf8_lossy(about))
+            .map_err(|error| wrong(error.to_string().trim_end().to_owned()))?;
+        let in_project = |(path, content): File| {
+            let path = path.strip_prefix("project").ok()?.to_owned();
+            Some((path, content))
+        };
+        let files: Vec<File> = files.into_iter().filter_map(in_project).collect();
+        if files.is_empty() {
+            return Err(wrong(
+                "there are no files in its folder project/".to_owned(),
+            ));
+        }
+        Ok(Template { name, about, files })
+    }
+
+    /// The value of each variable: as typed, else its default.
+    pub fn values(&self, typed: &[(String, String)]) -> Result<Map<String, Value>, Failure> {
+        let known = &self.about.variables;
+        if let Some((name, _)) = typed.iter().find(|(name, _)| !known.contains_key(name)) {
+            let names: Vec<&str> = known.keys().map(String::as_str).collect();
+            return Err(
+                Failure::usage(format!("template {} has no variable `{name}`", self.name))
+                    .allowed(names.join(", ")),
+            );
+        }
+        let value = |(name, variable): (&String, &Variable)| {
+            // Of two for one variable the last counts.
+            let said = typed.iter().rfind(|(other, _)| other == name);
+            let value = match said {
+                None => variable.default.clone(),
+                Some((_, text)) => variable.read(name, text)?,
+            };
+            Ok((name.clone(), value))
+        };
+        known.iter().map(value).collect()
+    }
+
+    /// The files of a project, by their path in it.
+    pub fn render(
+        &self,
+        project_name: &str,
+        variables: &Map<String, Value>,
+    ) -> Result<BTreeMap<PathBuf, Vec<u8>>, Failure> {
+        let mut values = variables.clone();
+        values.insert("project_name".to_owned(), project_name.into());
+        let mut environment = Environment::new();
+        environment.set_undefined_behavior(UndefinedBehavior::Strict);
+        environment.set_keep_trailing_newline(true);
+        let file = |(path, content): &File| {
+            if path.extension().is_none_or(|ending| ending != RENDERED) {
+                return Ok((path.clone(), content.to_vec()));
+            }
+            let path = path.with_extension("");
+            let name = path.display().to_string();
+            let wrong = |why: String| Failure::error(format!("template {}: {why}", self.name));
+            if !name.ends_with(".yaml") && !name.ends_with(".json") {
+                return Err(wrong(format!(
+                    "{name} takes no variables: only YAML and JSON do"
+                )));
+            }
+            let text = String::from_utf8_lossy(content);
+            // By its name it is known to be YAML or JSON, and each value is written as JSON.
+            let text = environment.render_named_str(&name, &text, &values);
+            let text = text.map_err(|error| wrong(error.to_string()))?;
+            Ok((path, text.into_bytes()))
+        };
+        self.files.iter().map(file).collect()
+    }
+}
+
+impl Variable {
+    fn read(&self, name: &str, text: &str) -> Result<Value, Failure> {
+        let wrong = |allowed: &str| {
+            Failure::usage(format!("`{text}` is no value for {name}")).allowed(allowed)
+        };
+        match self.kind {
+            Kind::Text | Kind::Path if text.trim().is_empty() => Err(wrong("a text")),
+            Kind::Text | Kind::Path => Ok(text.into()),
+            Kind::Integer => {
+                let number = text.trim().parse::<i64>();
+                number.map(Value::from).map_err(|_| wrong("a whole number"))
+            }
+        }
+    }
+}
+
+/// What the project in a folder remembers of its beginning.
+pub fn project(folder: &Path) -> Result<Record, Failure> {
+    let path = folder.join(RECORD);
+    if !path.exists() {
+        return Err(Failure::usage(
+            "no model is named, and this folder is no project of `platform new`",
+        )
+        .hint("platform deploy NAME; see the names with: platform models list"));
+    }
+    serde_json::from_str(&read_text(&path)?)
+        .map_err(|error| Failure::usage(format!("{RECORD} cannot be read: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn template(file: &'static str, text: &'static str) -> Template {
+        let about = "description = 'd'\ncost = 'c'\ntime = 't'\n\
+                     [variables.path]\ntype = 'path'\ndefault = 'data.csv'\ndescription = 'd'\n\
+                     [variables.labels]\ntype = 'integer'\ndefault = 2\ndescription = 'd'\n";
+        Template {
+            name: "t".to_owned(),
+            about: toml::from_str(about).unwrap(),
+            files: vec![
+                (file.into(), Cow::Borrowed(text.as_bytes())),
+                ("a.py".into(), Cow::Borrowed(b"{{ path }}")),
+            ],
+        }
+    }
+
+    fn typed(name: &str, value: &str) -> Vec<(String, String)> {
+        vec![(name.to_owned(), value.to_owned())]
+    }
+
+    #[test]
+    fn a_text_stays_a_text_whatever_is_typed() {
+        let template = template(
+            "config.yaml.jinja",
+            "path: {{ path }}\nlabels: {{ labels }}\n",
+        );
+        let hostile = "x\"\nlabels: !!python/object:os.system {{ 7 * 7 }} é";
+        let values = template.values(&typed("path", hostile)).unwrap();
+        let files = template.render("p", &values).unwrap();
+        let config = String::from_utf8(files[Path::new("config.yaml")].clone()).unwrap();
+        // One line each, and JSON is YAML.
+        let (path, labels) = config.trim_end().split_once('\n').unwrap();
+        let path: String = serde_json::from_str(path.strip_prefix("path: ").unwrap()).unwrap();
+        assert_eq!((path.as_str(), labels), (hostile, "labels: 2"));
+        assert_eq!(
+            files[Path::new("a.py")],
+            b"{{ path }}",
+            "code is copied as it is"
+        );
+    }
+
+    #[test]
+    fn what_a_template_does_not_ask_or_cannot_take_is_refused() {
+        let known = template("config.yaml.jinja", "");
+        for (name, value, allowed) in [
+            ("label", "3", "labels, path"),
+            ("labels", "three", "a whole number"),
+            ("path", " ", "a text"),
+        ] {
+            let refused = known.values(&typed(name, value)).unwrap_err();
+            assert_eq!(refused.body.allowed.as_deref(), Some(allowed));
+        }
+        let code = template("train.py.jinja", "print({{ path }})");
+        let values = code.values(&[]).unwrap();
+        assert!(code.render("p", &values).is_err());
+        let misspelt = template("config.json.jinja", "{{ pth }}");
+        assert!(misspelt.render("p", &values).is_err());
+    }
+
+    #[test]
+    fn every_template_makes_a_project() {
+        for template in built_in().unwrap() {
+            let values = template.values(&[]).unwrap();
+            let files = template.render("my-project", &values).unwrap();
+            let has = |name: &str| files.contains_key(Path::new(name));
+            assert!(
+                has("README.md") && has("requirements.txt"),
+                "{}",
+                template.name
+            );
+        }
+    }
+}

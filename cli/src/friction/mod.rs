@@ -1,0 +1,171 @@
+//! Counts what gets in the user's way: the time, the command's name and a cause, never an argument or a message.
+//!
+//! Events wait in a small file, so that `--help` needs no network, and go with the next command that reaches the platform.
+//! Every error here is ignored: counting must not fail a command.
+
+use clap::error::ErrorKind;
+use cli_client::{Client, client, config};
+use cli_output::amounts;
+use cli_output::failure::{Failure, exit};
+use coordinator_reports::friction::{FrictionBatch, FrictionCause, FrictionEvent, MOST_PER_USER};
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+const WAITING: &str = "friction.jsonl";
+/// The same file while it is being sent, and after that has failed.
+const SENDING: &str = "friction-sending.jsonl";
+/// About 400 events. Later ones are dropped until these are sent.
+const LARGEST_FILE_BYTES: u64 = 32 * 1024;
+/// The longest that sending may delay the end of a command.
+const SEND_WITHIN: Duration = Duration::from_millis(500);
+/// After a failure no command is delayed for this long.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// The folder of the files. `None`: the user has switched counting off, or a run's program is calling.
+fn folder() -> Option<PathBuf> {
+    let value = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let is_no = |value: &str| ["off", "0", "false", "no"].contains(&value.to_lowercase().as_str());
+    let is_off = value("PLATFORM_FRICTION").is_some_and(|value| is_no(&value))
+        || value("DO_NOT_TRACK").is_some_and(|value| !is_no(&value))
+        || value("PLATFORM_RUN_ID").is_some();
+    config::home().ok().filter(|_| !is_off)
+}
+
+/// The command that these arguments name, such as `platform runs list`. It holds only names from the definition.
+pub fn command_name(root: &clap::Command, arguments: &[OsString]) -> String {
+    let (mut command, mut name) = (root, "platform".to_owned());
+    let mut words = arguments.iter().skip(1).map(|word| word.to_string_lossy());
+    while let Some(word) = words.next().filter(|word| word != "--") {
+        if let Some(nested) = command.find_subcommand(word.as_ref()) {
+            command = nested;
+            name = format!("{name} {}", nested.get_name());
+        } else if !word.starts_with('-') {
+            break;
+        } else if root
+            .get_arguments()
+            .chain(command.get_arguments())
+            .any(|flag| {
+                flag.get_long()
+                    .is_some_and(|long| word.strip_prefix("--") == Some(long))
+                    && flag.get_action().takes_values()
+            })
+        {
+            words.next();
+        }
+    }
+    name
+}
+
+/// The cause of a command line that was not run. `None`: it asked for the version.
+pub fn cause_of_usage(kind: ErrorKind) -> Option<FrictionCause> {
+    Some(match kind {
+        ErrorKind::DisplayVersion => return None,
+        ErrorKind::DisplayHelp => FrictionCause::ReadHelp,
+        ErrorKind::InvalidSubcommand => FrictionCause::UnknownCommand,
+        ErrorKind::UnknownArgument => FrictionCause::UnknownFlag,
+        ErrorKind::ArgumentConflict => FrictionCause::ConflictingFlags,
+        ErrorKind::MissingRequiredArgument
+        | ErrorKind::MissingSubcommand
+        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => FrictionCause::MissingArgument,
+        _ => FrictionCause::InvalidValue,
+    })
+}
+
+/// The cause of a failure.
+pub fn cause_of(failure: &Failure) -> FrictionCause {
+    FrictionCause::of_error(&failure.body.code, &failure.body.message)
+}
+
+/// Notes an event in the file.
+pub fn note(command: String, cause: FrictionCause) {
+    if let Some(folder) = folder() {
+        append(
+            &folder,
+            &FrictionEvent {
+                at_us: amounts::now_us(),
+                command,
+                cause,
+            },
+        );
+    }
+}
+
+fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
+    // Under sudo, a folder or file of root's in the user's home would break their next login.
+    let nearest = fs::metadata(folder).or_else(|_| fs::metadata(folder.parent().unwrap_or(folder)));
+    if nearest.ok()?.uid() != rustix::process::geteuid().as_raw() {
+        return None;
+    }
+    let _ = fs::create_dir(folder);
+    let mut file = File::options()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(folder.join(WAITING))
+        .ok()?;
+    let line = serde_json::to_string(event).ok()? + "\n";
+    if file.metadata().ok()?.len() + line.len() as u64 > LARGEST_FILE_BYTES {
+        return None;
+    }
+    file.write_all(line.as_bytes()).ok()
+}
+
+/// Takes the events that are to be sent. Renaming the file keeps two commands from sending the same ones.
+fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
+    let sending = folder.join(SENDING);
+    match fs::metadata(&sending).and_then(|file| file.modified()) {
+        Ok(tried)
+            if now
+                .duration_since(tried)
+                .is_ok_and(|since| since < RETRY_AFTER) =>
+        {
+            return None;
+        }
+        Ok(_) => {}
+        Err(_) => fs::rename(folder.join(WAITING), &sending).ok()?,
+    }
+    File::open(&sending).ok()?.set_modified(now).ok()?;
+    let bytes = fs::read(&sending).ok()?;
+    let events = bytes
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| serde_json::from_slice(line).ok());
+    Some(
+        events
+            .filter(FrictionEvent::names_a_command)
+            .take(MOST_PER_USER)
+            .collect(),
+    )
+}
+
+/// Sends the waiting events, if this command has reached a platform.
+pub fn send() -> Option<()> {
+    let (endpoint, folder) = (client::reached()?, folder()?);
+    let batch = FrictionBatch {
+        events: take(&folder, SystemTime::now())?,
+    };
+    let client = Client::new(endpoint).ok()?.with_patience(Duration::ZERO);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .ok()?;
+    let body = serde_json::to_vec(&batch).ok()?.into();
+    let sent = runtime.block_on(async {
+        let sending =
+            client.post_bytes::<serde_json::Value>("/v1/friction", "application/json", body);
+        tokio::time::timeout(SEND_WITHIN, sending).await
+    });
+    runtime.shutdown_background();
+    // What the platform finds invalid it will never take.
+    let is_done = sent
+        .ok()?
+        .err()
+        .is_none_or(|failure| failure.exit == exit::USAGE);
+    is_done.then(|| fs::remove_file(folder.join(SENDING)).ok())?
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,303 @@
+//! `platform help`: answers from the docs in this program, and requests to the platform team.
+
+mod pages;
+mod ranking;
+#[cfg(test)]
+mod tests;
+
+use crate::friction;
+use clap::{Args, Subcommand};
+use cli_client::{Client, Global, parse, with_query};
+use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Paint, Printer, amounts};
+use coordinator_reports::friction::FrictionCause;
+use http::Method;
+use platform_proto::http::{AskRequest, CloseRequest, HelpList, HelpView};
+use ranking::Text;
+use serde::Serialize;
+
+const EXAMPLES: &str = "\
+Examples:
+  # search the docs; needs no network
+  platform help \"how do I use two GPUs\"
+
+  # read a section, or a whole page: run.md
+  platform help run.md#wait
+
+  # the help of a command
+  platform help runs list
+
+  # ask the platform team, about your last run
+  platform help ask \"why does it fail?\"";
+
+/// Sections and commands that an answer shows.
+const MOST_SHOWN: usize = 3;
+/// Lines that it shows of each section.
+const MOST_LINES: usize = 3;
+const LONGEST_QUESTION_WORDS: usize = 200;
+
+/// `platform help`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Help {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    /// A question, a command, or a page of the docs
+    #[arg(value_name = "QUESTION")]
+    words: Vec<String>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Ask the platform team, sharing your run's status and last log lines
+    Ask {
+        /// Your question
+        #[arg(value_name = "QUESTION", required = true)]
+        words: Vec<String>,
+        /// The run that it is about [default: your last]
+        #[arg(long, value_name = "RUN", value_parser = parse::run_id)]
+        run: Option<String>,
+        /// It is about no run
+        #[arg(long, conflicts_with = "run")]
+        no_run: bool,
+        /// Show what the team would see, send nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// List your open help requests (administrators see everyone's)
+    List {
+        /// Closed requests too
+        #[arg(long)]
+        all: bool,
+    },
+    /// Show a help request with its run and answer
+    Show {
+        /// Its number
+        #[arg(value_name = "ID")]
+        id: u64,
+    },
+    /// Close a help request and notify its author
+    Close {
+        /// Its number
+        #[arg(value_name = "ID")]
+        id: u64,
+        /// The answer
+        #[arg(long, value_name = "TEXT")]
+        answer: Option<String>,
+    },
+}
+
+/// What the docs and the commands have on a question, the best first.
+#[derive(Debug, Serialize)]
+struct Answer {
+    sections: Vec<Excerpt>,
+    commands: Vec<Summary>,
+}
+
+#[derive(Debug, Serialize)]
+struct Excerpt {
+    /// What `platform help` takes to print the section.
+    address: String,
+    title: String,
+    lines: Vec<&'static str>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct Summary {
+    command: String,
+    about: String,
+}
+
+/// Answers a question, or runs one of the subcommands. `root` is the definition of the command line.
+pub async fn run(
+    global: &Global,
+    printer: &Printer,
+    args: Help,
+    mut root: clap::Command,
+) -> Outcome {
+    if let Some(verb) = args.verb {
+        return request(&global.client()?, printer, verb).await;
+    }
+    let question = args.words.join(" ");
+    let words: Vec<&str> = question.split_whitespace().collect();
+    if words.len() > LONGEST_QUESTION_WORDS {
+        return Err(
+            Failure::usage(format!("the question has {} words", words.len()))
+                .allowed(format!("up to {LONGEST_QUESTION_WORDS}"))
+                .hint("of a log, give only the line with the error"),
+        );
+    }
+    root.build();
+    let names = words.strip_prefix(&["platform"]).unwrap_or(&words);
+    let print = |text: String| printer.result(&serde_json::json!({"text": text}), |_| text.clone());
+    if let Some(command) = names
+        .iter()
+        .try_fold(&root, |command, name| command.find_subcommand(name))
+    {
+        let name = command.get_bin_name().unwrap_or("platform");
+        friction::note(name.to_owned(), FrictionCause::ReadHelp);
+        print(command.clone().render_long_help().to_string())?;
+        return Ok(exit::DONE);
+    }
+    if let [address] = words[..]
+        && (address.ends_with(".md") || address.contains(".md#"))
+    {
+        print(pages::read(address)?)?;
+        friction::note("platform help".to_owned(), FrictionCause::AskedDocs);
+        return Ok(exit::DONE);
+    }
+    let answer = answer(&question, &root);
+    if answer.sections.is_empty() && answer.commands.is_empty() {
+        return Err(Failure::not_found("the docs have nothing on this question")
+            .hint("try other words, or ask the platform team: platform help ask QUESTION"));
+    }
+    friction::note("platform help".to_owned(), FrictionCause::AskedDocs);
+    printer.result(&answer, |paint| answer.text(paint))?;
+    printer.note("not what you need? ask the platform team: platform help ask QUESTION");
+    Ok(exit::DONE)
+}
+
+fn answer(question: &str, root: &clap::Command) -> Answer {
+    let sections = pages::sections();
+    let texts: Vec<Text> = sections.iter().map(pages::Section::text).collect();
+    let excerpt = |found: ranking::Found| {
+        let section = &sections[found.text];
+        let mut best = found.lines;
+        best.truncate(MOST_LINES);
+        best.sort_unstable();
+        Excerpt {
+            address: section.address(),
+            title: section.title.to_owned(),
+            lines: best
+                .into_iter()
+                .map(|line| texts[found.text].lines[line])
+                .collect(),
+        }
+    };
+    let mut commands = Vec::new();
+    summaries(root, "platform", &mut commands);
+    let of_commands = commands.iter().map(|one| Text {
+        title: &one.command,
+        context: "",
+        lines: vec![&one.about],
+        weight: 1.0,
+    });
+    let of_commands: Vec<Text> = of_commands.collect();
+    let best_commands = ranking::rank(question, &of_commands)
+        .into_iter()
+        .take(MOST_SHOWN);
+    Answer {
+        sections: ranking::rank(question, &texts)
+            .into_iter()
+            .take(MOST_SHOWN)
+            .map(excerpt)
+            .collect(),
+        commands: best_commands
+            .map(|found| commands[found.text].clone())
+            .collect(),
+    }
+}
+
+/// Every command below this one that does something itself.
+fn summaries(command: &clap::Command, name: &str, all: &mut Vec<Summary>) {
+    for nested in command
+        .get_subcommands()
+        .filter(|nested| !nested.is_hide_set())
+    {
+        let name = format!("{name} {}", nested.get_name());
+        if !nested.is_subcommand_required_set() {
+            let about = nested
+                .get_about()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            all.push(Summary {
+                command: name.clone(),
+                about,
+            });
+        }
+        summaries(nested, &name, all);
+    }
+}
+
+impl Answer {
+    fn text(&self, paint: Paint) -> String {
+        let mut text = String::new();
+        for section in &self.sections {
+            text.push_str(&format!(
+                "{}  (platform help {})\n",
+                paint.bold(&section.title),
+                section.address
+            ));
+            for line in &section.lines {
+                let line = line.trim().trim_matches('|').trim();
+                text.push_str(&format!("  {}\n", line.replace("**", "")));
+            }
+            text.push('\n');
+        }
+        if !self.commands.is_empty() {
+            text.push_str(&format!("{}\n", paint.bold("Commands")));
+        }
+        let width = self
+            .commands
+            .iter()
+            .map(|one| one.command.len())
+            .max()
+            .unwrap_or(0);
+        for Summary { command, about } in &self.commands {
+            text.push_str(&format!("  {command:width$}  {about}\n"));
+        }
+        text
+    }
+}
+
+async fn request(client: &Client, printer: &Printer, verb: Verb) -> Outcome {
+    let now_us = amounts::now_us();
+    let show = |request: &HelpView| {
+        printer.result(request, |paint| {
+            cli_views::help_request(request, now_us, paint)
+        })
+    };
+    match verb {
+        Verb::Ask {
+            words,
+            run,
+            no_run,
+            dry_run,
+        } => {
+            let run = run.or_else(|| (!no_run).then(|| "last".to_owned()));
+            let asked = AskRequest {
+                question: words.join(" "),
+                run,
+                dry_run,
+            };
+            let request: HelpView = client.change(Method::POST, "/v1/help", &asked).await?;
+            show(&request)?;
+            printer.note(&match dry_run {
+                true => "nothing was sent".to_owned(),
+                false => format!("the platform team can see this now; their answer will be in: platform help show {}", request.id),
+            });
+        }
+        Verb::List { all } => {
+            let list: HelpList = client
+                .get(&with_query("/v1/help", &[("all", Some(all.to_string()))]))
+                .await?;
+            printer.result(&list, |paint| {
+                cli_views::help_requests(&list.requests, now_us, paint)
+            })?;
+        }
+        Verb::Show { id } => show(&client.get(&format!("/v1/help/{id}")).await?)?,
+        Verb::Close { id, answer } => {
+            let request: HelpView = client
+                .change(
+                    Method::POST,
+                    &format!("/v1/help/{id}/close"),
+                    &CloseRequest { answer },
+                )
+                .await?;
+            printer.result(&request, |_| {
+                format!("closed request {id} of {}", request.user)
+            })?;
+        }
+    }
+    Ok(exit::DONE)
+}

@@ -1,0 +1,138 @@
+//! The pages of docs/ that this program contains, cut into sections.
+
+use super::ranking::Text;
+use cli_output::failure::Failure;
+
+macro_rules! pages {
+    ($($name:literal = $weight:expr,)*) => {
+        &[$(($name, $weight, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/", $name))),)*]
+    };
+}
+
+/// Most questions come from people who train and serve models, so their pages rank higher.
+const USERS: f64 = 1.25;
+const OTHERS: f64 = 1.0;
+/// Benchmark results mention every feature, but do not explain how to use any.
+const FIGURES: f64 = 0.5;
+
+/// Name, weight and content. A test checks that no page of docs/ is missing.
+pub const PAGES: &[(&str, f64, &str)] = pages! {
+    "adoption.md" = OTHERS,
+    "concepts.md" = OTHERS,
+    "costs.md" = USERS,
+    "csv.md" = OTHERS,
+    "finance.md" = OTHERS,
+    "getting-started.md" = USERS,
+    "install.md" = OTHERS,
+    "maintain.md" = OTHERS,
+    "nodes.md" = OTHERS,
+    "notifications.md" = OTHERS,
+    "performance.md" = FIGURES,
+    "pipelines.md" = USERS,
+    "run.md" = USERS,
+    "checkpoints.md" = USERS,
+    "distributed.md" = USERS,
+    "scheduling.md" = OTHERS,
+    "security.md" = OTHERS,
+    "serve.md" = USERS,
+    "sign-on.md" = OTHERS,
+    "support.md" = OTHERS,
+    "troubleshooting.md" = USERS,
+};
+
+/// A heading and the lines up to the next one.
+pub struct Section {
+    page: &'static str,
+    weight: f64,
+    /// 1 for the title of the page.
+    level: usize,
+    /// The heading.
+    pub title: &'static str,
+    lines: Vec<&'static str>,
+}
+
+impl Section {
+    /// As in a link: `run.md#ask-for-gpus`.
+    pub fn address(&self) -> String {
+        let title = self.title.to_lowercase().replace(' ', "-");
+        let anchor = title.replace(
+            |letter: char| !letter.is_alphanumeric() && letter != '-',
+            "",
+        );
+        format!("{}#{anchor}", self.page)
+    }
+
+    /// What is searched of it.
+    pub fn text(&self) -> Text<'static> {
+        let has_words =
+            |line: &&str| line.contains(char::is_alphanumeric) && !line.starts_with("```");
+        Text {
+            title: self.title,
+            context: self.page.trim_end_matches(".md"),
+            lines: self.lines.iter().copied().filter(has_words).collect(),
+            weight: self.weight,
+        }
+    }
+}
+
+/// The sections of all pages, in order.
+pub fn sections() -> Vec<Section> {
+    let mut sections: Vec<Section> = Vec::new();
+    for (page, weight, content) in PAGES {
+        let mut is_code = false;
+        for line in content.lines() {
+            is_code ^= line.starts_with("```");
+            let title = line.trim_start_matches('#');
+            let level = line.len() - title.len();
+            if level > 0 && !is_code {
+                sections.push(Section {
+                    page,
+                    weight: *weight,
+                    level,
+                    title: title.trim(),
+                    lines: Vec::new(),
+                });
+            } else if let Some(section) = sections.last_mut() {
+                section.lines.push(line);
+            }
+        }
+    }
+    sections
+}
+
+/// A page, or a section with its subsections, as Markdown.
+pub fn read(address: &str) -> Result<String, Failure> {
+    let address = address.trim_start_matches("docs/").to_lowercase();
+    let page = address.split('#').next().unwrap_or_default();
+    let sections: Vec<Section> = sections()
+        .into_iter()
+        .filter(|section| section.page == page)
+        .collect();
+    let Some(first) = sections
+        .iter()
+        .position(|section| address == page || section.address() == address)
+    else {
+        let known: Vec<String> = match sections.is_empty() {
+            true => PAGES.iter().map(|(name, ..)| (*name).to_owned()).collect(),
+            false => sections.iter().map(Section::address).collect(),
+        };
+        return Err(
+            Failure::not_found(format!("the docs have no {address}")).allowed(known.join(", "))
+        );
+    };
+    let below = sections[first + 1..]
+        .iter()
+        .take_while(|section| section.level > sections[first].level);
+    let markdown = |section: &Section| {
+        format!(
+            "{} {}\n{}\n",
+            "#".repeat(section.level),
+            section.title,
+            section.lines.join("\n")
+        )
+    };
+    Ok(std::iter::once(&sections[first])
+        .chain(below)
+        .map(markdown)
+        .collect())
+}

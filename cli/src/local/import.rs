@@ -1,0 +1,75 @@
+//! `platform import`: what another tracking server has, brought here. The Python package does it, because MLflow's own
+//! package reads every place in which MLflow keeps things.
+
+use clap::{Args, Subcommand};
+use cli_client::{Client, config};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use std::path::PathBuf;
+use tokio::process::Command;
+
+/// `platform import`.
+#[derive(Debug, Subcommand)]
+pub enum Import {
+    /// Import experiments, runs, artifacts and models from MLflow
+    Mlflow(Mlflow),
+}
+
+/// `platform import mlflow`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  # count what is there
+  platform import mlflow http://mlflow.example:5000 --dry-run
+
+  platform import mlflow ./mlruns
+  platform import mlflow sqlite:///mlflow.db --experiment churn
+
+Needs MLflow's Python package: pip install mlflow. Stopped and started again, it goes on where it was.")]
+pub struct Mlflow {
+    /// Server, folder or database, as MLflow takes it for a tracking URI
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    /// Only this experiment; repeatable
+    #[arg(long, value_name = "NAME")]
+    experiment: Vec<String>,
+    /// Count, and bring nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Python that has MLflow's package
+    #[arg(long, value_name = "PROGRAM", default_value = "python3")]
+    python: PathBuf,
+}
+
+/// Runs one of its subcommands.
+pub async fn run(client: &Client, printer: &Printer, verb: Import) -> Outcome {
+    let Import::Mlflow(args) = verb;
+    let home = config::home()?.join("import");
+    let sdk = agent::sdk::unpack(&home).map_err(on_path("write", &home))?;
+    let mut import = Command::new(&args.python);
+    import.args([
+        "-m",
+        "engineersofai_platform",
+        "import-mlflow",
+        &args.source,
+    ]);
+    for experiment in &args.experiment {
+        import.args(["--experiment", experiment]);
+    }
+    if args.dry_run {
+        import.arg("--dry-run");
+    }
+    if printer.json {
+        import.arg("--json");
+    }
+    client.introduce(&mut import);
+    let own = std::env::var("PYTHONPATH").unwrap_or_default();
+    let path = [sdk.display().to_string(), own];
+    import.env("PYTHONPATH", path.join(":").trim_end_matches(':'));
+    let status = import.status().await.map_err(|error| {
+        Failure::error(format!("cannot start {}: {error}", args.python.display()))
+            .hint("install Python 3.9 or later, or name it with --python")
+    })?;
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    Ok(code.unwrap_or(exit::ERROR))
+}

@@ -1,0 +1,5 @@
+//! Commands that run the agent's code on the user's machine: `run --dev`, `import` and `sync`.
+
+pub mod dev;
+pub mod import;
+pub mod sync;

@@ -1,0 +1,74 @@
+//! `platform simulate`: this platform's own history, and traces, replayed through its own scheduler.
+
+pub mod history;
+mod placement;
+mod proposal;
+mod queue;
+pub mod report;
+
+use clap::{Args, Subcommand};
+use cli_client::{Global, parse};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome};
+use placement::Placement;
+use queue::Queue;
+use std::path::PathBuf;
+
+const HISTORY_EXAMPLES: &str = "\
+With --history, what happened is shown beside a replay with today's quotas and, with --quotas, one with \
+those proposed. The replay runs here, not on the coordinator. The file is TOML:
+  [[quota]]      # replaces the tenant's quota in the pool
+  tenant = \"nlp\"
+  pool = \"default\"
+  gpus = 64      # also limit and lend, as in `platform quotas set`
+  [[tenant]]
+  name = \"nlp\"
+  weight = 2
+  [[pool]]
+  name = \"default\"
+  order = \"shortest-predicted\"  # and: age_bound = \"24h\"
+  [policy]
+  minimum_run = \"30s\"            # and: reservation_after, fair_share_half_life
+
+Examples:
+  platform simulate --history 30d
+  platform simulate --history 30d --quotas proposed.toml --json";
+
+/// `platform simulate`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, arg_required_else_help = true, after_help = HISTORY_EXAMPLES)]
+pub struct Simulate {
+    /// A trace in place of the history
+    #[command(subcommand)]
+    pub trace: Option<Trace>,
+    /// Replay what this platform has seen since then: 30d, 12h, 2026-11-01 (the platform's time zone)
+    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    pub history: Option<String>,
+    /// Quotas and settings to replay it with, beside today's: TOML
+    #[arg(long, value_name = "FILE", requires = "history")]
+    pub quotas: Option<PathBuf>,
+}
+
+/// What `platform simulate` replays in place of a history.
+#[derive(Debug, Subcommand)]
+pub enum Trace {
+    /// Place the pods of a trace on a cluster, in order of arrival
+    Placement(Placement),
+    /// Replay a trace through the queueing policy and report wait times
+    Queue(Queue),
+}
+
+/// Replays a trace, or with --history what this platform has seen.
+pub async fn run(global: &Global, printer: &Printer, args: Simulate) -> Outcome {
+    match (args.trace, args.history) {
+        (Some(Trace::Placement(args)), _) => placement::run(printer, &args),
+        (Some(Trace::Queue(args)), _) => queue::run(printer, &args),
+        (None, Some(since)) => {
+            history::run(&global.client()?, printer, &since, args.quotas.as_deref()).await
+        }
+        (None, None) => {
+            Err(Failure::usage("nothing to replay was named")
+                .hint("platform simulate --history 30d"))
+        }
+    }
+}

@@ -1,0 +1,307 @@
+//! `platform simulate queue`.
+
+use clap::{Args, ValueEnum};
+use cli_client::parse;
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::{Paint, Printer, amounts, tables};
+use coordinator_admission::Refusal;
+use coordinator_admission::policy::PoolOrder;
+use coordinator_simulation::queue::{
+    Cluster, PoolSettings, Progress, Report, Trace, simulate, write_schedule,
+};
+use std::fs::File;
+use std::io::{BufReader, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+const SECOND_US: f64 = 1e6;
+/// Without turns, a shorter bound lets the longest runs keep the cluster.
+const PLAIN_AGE_BOUND_MS: u64 = 12 * 86_400_000;
+
+const EXAMPLES: &str = "\
+The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred; \
+times in seconds. pred is a predicted duration for --order shortest-predicted. \
+Durations are known to the policy only once a run has ended. The cluster is JSON:
+  {\"mode\": \"shared\", \"nodes\": [{\"prefix\": \"n\", \"count\": 176, \"gpus\": 8}],
+   \"tenants\": {\"nlp\": {\"quota\": 256}},
+   \"preempt_overhead\": {\"1\": 7, \"8\": 30, \"inf\": 60}}
+In the mode \"partition\" each entry of nodes names its tenant, and nobody borrows.
+
+Examples:
+  platform simulate queue --jobs jobs.csv.gz --cluster cluster.json \\
+      --out schedule.csv
+  platform simulate queue --jobs jobs.csv --cluster cluster.json \\
+      --out schedule.csv --history before.csv --json
+  platform simulate queue --jobs jobs.csv --cluster cluster.json \\
+      --out schedule.csv --policy platform --order fifo";
+
+/// `platform simulate queue`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, override_usage = "\
+platform simulate queue [OPTIONS] --jobs <FILE> --cluster <FILE>
+       --out <FILE>")]
+pub struct Queue {
+    /// Runs to schedule: CSV, gzipped or not
+    #[arg(long, value_name = "FILE")]
+    pub jobs: PathBuf,
+    /// Nodes, tenants' quotas and the cost of a preemption: JSON
+    #[arg(long, value_name = "FILE")]
+    pub cluster: PathBuf,
+    /// Where to write the schedule: CSV, one row for each spell of a run on its nodes
+    #[arg(long, value_name = "FILE")]
+    pub out: PathBuf,
+    /// Runs that ended before, to predict durations from: CSV like the trace, gzipped or not
+    #[arg(long, value_name = "FILE")]
+    pub history: Option<PathBuf>,
+    /// Which policy decides
+    #[arg(long, value_name = "NAME", default_value = "standard")]
+    pub policy: Policy,
+    /// How the pool orders runs, as in `platform pools set`
+    #[arg(long, value_name = "ORDER", default_value = "least-attained", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
+    pub order: String,
+    /// How long a run may wait there before it goes first whatever the order; the policy `least-attained` has 12d
+    /// [default: 1d]
+    #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
+    pub age_bound_ms: Option<u64>,
+}
+
+/// Which policy decides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Policy {
+    /// The platform itself: what `platform up` would do with these runs
+    Platform,
+    /// The same as `platform`
+    Standard,
+    /// To compare with: levels count within each tenant alone, no run moves, and an overdue run keeps its GPUs
+    LeastAttained,
+}
+
+impl Queue {
+    /// How the pool of the platform is set.
+    fn pool(&self) -> PoolSettings {
+        let order = PoolOrder::parse(&self.order);
+        let is_plain = self.policy == Policy::LeastAttained;
+        PoolSettings {
+            order: order.unwrap_or(PoolOrder::LeastAttained),
+            age_bound_ms: self.age_bound_ms.or(is_plain.then_some(PLAIN_AGE_BOUND_MS)),
+            shares_time_across_tenants: !is_plain,
+        }
+    }
+}
+
+/// Replays a trace, writes its schedule, prints its figures.
+pub fn run(printer: &Printer, args: &Queue) -> Outcome {
+    let trace = Trace::read(open(&args.jobs)?, &name(&args.jobs)).map_err(refused)?;
+    let cluster = Cluster::read(open(&args.cluster)?, &name(&args.cluster)).map_err(refused)?;
+    let history = match &args.history {
+        Some(path) => Trace::read_history(open(path)?, &name(path)).map_err(refused)?,
+        None => Trace::default(),
+    };
+    // Open the output before the replay, so that a wrong path fails at once.
+    let out = File::create(&args.out).map_err(on_path("write", &args.out))?;
+    let bar = printer.bar(trace.runs.len() as u64, "{msg} {wide_bar} {pos}/{len} runs");
+    let started = Instant::now();
+    let mut show = |progress| {
+        let Progress { ended, now_us } = progress;
+        bar.set_position(ended as u64);
+        bar.set_message(amounts::duration(now_us));
+    };
+    let outcome = simulate(&trace, &cluster, &history, args.pool(), &mut show);
+    bar.finish_and_clear();
+    let outcome = outcome.map_err(refused)?;
+    let took_s = started.elapsed().as_secs_f64();
+    let mut out = BufWriter::new(out);
+    write_schedule(&mut out, &trace, &cluster, &outcome)
+        .and_then(|()| out.flush())
+        .map_err(on_path("write", &args.out))?;
+    let report = Report::new(&trace, &cluster, &outcome);
+    printer.result(&report, |paint| summary(&report, paint))?;
+    printer.note(&format!(
+        "{} simulated in {took_s:.1} s, {:.0} times as fast as they passed; schedule in {}",
+        amounts::duration((report.makespan_s * SECOND_US) as u64),
+        report.makespan_s / took_s.max(1e-6),
+        args.out.display()
+    ));
+    Ok(exit::DONE)
+}
+
+fn open(path: &Path) -> Result<BufReader<File>, Failure> {
+    File::open(path).map(BufReader::new).map_err(|error| {
+        if error.kind() == std::io::ErrorKind::NotFound {
+            Failure::not_found(format!("no file {}", path.display()))
+                .hint("the path counts from the folder that you are in")
+        } else {
+            on_path("read", path)(error)
+        }
+    })
+}
+
+fn name(path: &Path) -> String {
+    path.display().to_string()
+}
+
+fn refused(refusal: Refusal) -> Failure {
+    let mut failure = Failure::usage(refusal.message);
+    failure.body.allowed = refusal.allowed;
+    failure.body.hint = refusal.hint;
+    failure
+}
+
+/// The figures as text: those of the whole cluster, then one row for each tenant.
+fn summary(report: &Report, paint: Paint) -> String {
+    let time = |seconds: f64| amounts::duration((seconds * SECOND_US) as u64);
+    let per_cent = |share: f64| format!("{:.2} %", share * 100.0);
+    let whole = tables::pairs(&[
+        ("runs", report.runs.to_string()),
+        (
+            "completion",
+            format!(
+                "{} on average ({:.0} s)",
+                time(report.average_completion_s),
+                report.average_completion_s
+            ),
+        ),
+        (
+            "waiting",
+            format!(
+                "{} on average ({:.0} s), p99.9 {}, longest {}",
+                time(report.average_queue_s),
+                report.average_queue_s,
+                time(report.p999_queue_s),
+                time(report.longest_queue_s)
+            ),
+        ),
+        (
+            "preemptions",
+            format!(
+                "{}: {} reclaimed, {} displaced, {} moved",
+                report.preemptions, report.reclaimed, report.displaced, report.moved
+            ),
+        ),
+        (
+            "utilisation",
+            format!(
+                "{} of {} GPUs while runs were submitted",
+                per_cent(report.utilisation_of_submit_window),
+                report.gpus
+            ),
+        ),
+        (
+            "quotas",
+            format!(
+                "satisfied at least to {}, violated at most {} of the time",
+                per_cent(report.least_quota_satisfaction),
+                per_cent(report.worst_quota_violation_share)
+            ),
+        ),
+    ]);
+    let rows = report
+        .tenants
+        .iter()
+        .map(|tenant| {
+            vec![
+                tenant.tenant.clone(),
+                tenant.runs.to_string(),
+                tenant.quota_gpus.to_string(),
+                format!("{:.0}", tenant.gpu_hours),
+                time(tenant.average_queue_s),
+                time(tenant.p99_queue_s),
+                time(tenant.longest_queue_s),
+                per_cent(tenant.quota_satisfaction),
+                per_cent(tenant.quota_violation_share),
+            ]
+        })
+        .collect();
+    let tenants = tables::ranked_table(
+        &[
+            ("tenant", 0),
+            ("runs", 2),
+            ("quota", 3),
+            ("GPU hours", 5),
+            ("mean wait", 1),
+            ("p99", 2),
+            ("longest", 6),
+            ("satisfied", 4),
+            ("violated", 4),
+        ],
+        rows,
+        paint,
+    );
+    format!("{}\n\n{}", whole.trim_end(), tenants)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLUSTER: &str = r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 8}],
+        "tenants": {"nlp": {"quota": 8}}, "preempt_overhead": {"inf": 1}}"#;
+
+    fn replay(jobs: &str, cluster: &str) -> (Result<u8, Failure>, Option<String>) {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let path = |name: &str| folder.path().join(name);
+        std::fs::write(path("jobs.csv"), jobs).expect("a file");
+        std::fs::write(path("cluster.json"), cluster).expect("a file");
+        let printer = Printer::new(true, true, cli_output::Colour::Never);
+        let args = Queue {
+            jobs: path("jobs.csv"),
+            cluster: path("cluster.json"),
+            out: path("schedule.csv"),
+            history: None,
+            policy: Policy::Platform,
+            order: "least-attained".to_owned(),
+            age_bound_ms: None,
+        };
+        let outcome = run(&printer, &args);
+        let schedule = std::fs::read_to_string(path("schedule.csv")).ok();
+        (outcome, schedule)
+    }
+
+    #[test]
+    fn a_trace_is_replayed_into_a_schedule() {
+        let jobs = "job_id,submit,tenant,gpus,duration\nx,0,nlp,8,100\ny,5,nlp,2,10\n";
+        let (outcome, schedule) = replay(jobs, CLUSTER);
+        assert_eq!(outcome, Ok(exit::DONE));
+        insta::assert_snapshot!(schedule.unwrap_or_default(), @r"
+        job_id,segment,start,end,nodes
+        x,0,0,100,a:8
+        y,0,100,110,a:2
+        ");
+    }
+
+    #[test]
+    fn what_is_wrong_with_a_file_is_said_with_what_is_allowed() {
+        let said = |jobs: &str, cluster: &str| {
+            let failure = replay(jobs, cluster).0.expect_err("a refusal");
+            assert_eq!(failure.exit, exit::USAGE);
+            // The folder differs from one test to the next.
+            let text = failure.to_string();
+            let start = text
+                .find("jobs.csv")
+                .or(text.find("cluster.json"))
+                .unwrap_or(0);
+            text[start..].to_owned()
+        };
+        let header = "job_id,submit,tenant,gpus,duration\n";
+        let all: Vec<String> = [
+            said("", CLUSTER),
+            said("job_id,submit\n", CLUSTER),
+            said(&format!("{header}x,-1,nlp,1,1\n"), CLUSTER),
+            said(&format!("{header}x,0,cv,1,1\n"), CLUSTER),
+            said(&format!("{header}x,0,nlp,9,1\n"), CLUSTER),
+            said(&format!("{header}x,0,nlp,1,1\n"), "{"),
+        ]
+        .into();
+        insta::assert_snapshot!(all.join("\n\n"));
+    }
+
+    #[test]
+    fn a_missing_file_is_named() {
+        let failure = open(Path::new("no-such-trace.csv")).expect_err("no such file");
+        assert_eq!(failure.exit, exit::NOT_FOUND);
+        insta::assert_snapshot!(failure, @r"
+        no file no-such-trace.csv
+          hint: the path counts from the folder that you are in
+        ");
+    }
+}

@@ -1,0 +1,287 @@
+//! The audit for people, for spreadsheets and for programs.
+
+use cli_output::failure::Failure;
+use cli_output::tables::{csv_cell, pairs, plain, ranked_table};
+use cli_output::{Paint, amounts};
+use platform_proto::http::{AuditEntry, AuditPage};
+use serde::Serialize;
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde_json::Value;
+use std::borrow::Cow;
+use std::fmt;
+
+/// The first entry that does not fit, and why.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Misfit {
+    /// Number of the entry.
+    pub sequence: u64,
+    /// What is wrong with it.
+    pub why: String,
+}
+
+/// What was found.
+#[derive(Debug, Serialize)]
+pub struct Verdict {
+    /// Every entry fits the one before, and the last is the cluster's own.
+    pub holds: bool,
+    /// Entries that were read and fit.
+    pub entries: u64,
+    /// Hash of the last of them.
+    pub hash: String,
+    /// Entries that are made and on their way to the books: they are judged once they are there.
+    pub waiting: u64,
+    /// What does not fit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_misfit: Option<Misfit>,
+    /// Each coordinator has books of its own, which lack what came in while others led.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub in_parts: bool,
+}
+
+/// Characters of a detail that a table shows: a whole policy is one too.
+const SHOWN_DETAIL: usize = 100;
+
+/// `platform audit list`.
+pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
+    let mut text = match page.entries.is_empty() {
+        true => "nothing like that was done\n".to_owned(),
+        false => {
+            let rows = page.entries.iter().map(row).collect();
+            let heading = [
+                ("entry", 0),
+                ("when", 3),
+                ("actor", 2),
+                ("action", 1),
+                ("subject", 4),
+                ("detail", 5),
+            ];
+            ranked_table(&heading, rows, paint)
+        }
+    };
+    if page.waiting > 0 {
+        text.push_str(&waiting(page.waiting));
+        text.push('\n');
+    }
+    if let Some(last) = page.entries.last().filter(|_| is_full) {
+        text.push_str(&format!(
+            "older: platform audit list --before {}\n",
+            last.sequence
+        ));
+    }
+    text
+}
+
+/// Entries that cannot be shown yet.
+pub fn waiting(count: u64) -> String {
+    match count {
+        1 => "1 more is on its way to the books".to_owned(),
+        count => format!("{count} more are on their way to the books"),
+    }
+}
+
+fn row(entry: &AuditEntry) -> Vec<String> {
+    let words = words(&entry.detail);
+    let mut detail: String = words.chars().take(SHOWN_DETAIL).collect();
+    if detail.len() < words.len() {
+        detail.push('…');
+    }
+    vec![
+        entry.sequence.to_string(),
+        amounts::moment(entry.at_us),
+        plain(&entry.actor),
+        plain(&entry.action),
+        plain(&entry.subject),
+        plain(&detail),
+    ]
+}
+
+/// A detail for people: `reason="a fan" serving.replicas=2→3`. Entries of earlier releases have such a text themselves.
+fn words(detail: &str) -> Cow<'_, str> {
+    let Ok(Record(values)) = serde_json::from_str(detail) else {
+        return Cow::Borrowed(detail);
+    };
+    let said = values.iter().map(|(name, value)| match value {
+        Value::Object(change) if change.len() == 2 => {
+            match (change.get("from"), change.get("to")) {
+                (Some(from), Some(to)) => format!("{name}={from}→{to}"),
+                _ => format!("{name}={value}"),
+            }
+        }
+        value => format!("{name}={value}"),
+    });
+    Cow::Owned(said.collect::<Vec<_>>().join(" "))
+}
+
+/// The named values of a detail, in their order.
+struct Record(Vec<(String, Value)>);
+
+impl<'de> Deserialize<'de> for Record {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Values;
+        impl<'de> Visitor<'de> for Values {
+            type Value = Record;
+
+            fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Record, A::Error> {
+                let mut values = Vec::new();
+                while let Some(value) = map.next_entry()? {
+                    values.push(value);
+                }
+                Ok(Record(values))
+            }
+        }
+        deserializer.deserialize_map(Values)
+    }
+}
+
+/// The first line of exported CSV.
+pub const CSV_HEAD: &str = "entry,at,at_us,actor,action,subject,detail,previous,hash\r\n";
+
+/// Entries as rows of CSV.
+pub fn csv_rows(entries: &[AuditEntry]) -> String {
+    let row = |entry: &AuditEntry| {
+        let at = i64::try_from(entry.at_us).ok();
+        let at = at.and_then(|us| jiff::Timestamp::from_microsecond(us).ok());
+        let cells = [
+            &entry.actor,
+            &entry.action,
+            &entry.subject,
+            &entry.detail,
+            &entry.previous,
+            &entry.hash,
+        ];
+        format!(
+            "{},{},{},{}\r\n",
+            entry.sequence,
+            at.map(|at| at.to_string()).unwrap_or_default(),
+            entry.at_us,
+            cells.map(|cell| csv_cell(cell)).join(",")
+        )
+    };
+    entries.iter().map(row).collect()
+}
+
+/// Entries as lines of JSON.
+pub fn json_lines(entries: &[AuditEntry]) -> Result<String, Failure> {
+    let mut lines = String::new();
+    for entry in entries {
+        let line =
+            serde_json::to_string(entry).map_err(|error| Failure::error(error.to_string()))?;
+        lines.push_str(&line);
+        lines.push('\n');
+    }
+    Ok(lines)
+}
+
+/// `platform audit verify`.
+pub fn verdict(verdict: &Verdict) -> String {
+    let waiting = match verdict.waiting {
+        0 => String::new(),
+        count => waiting(count),
+    };
+    let Some(misfit) = &verdict.first_misfit else {
+        return pairs(&[
+            ("chain", "whole".to_owned()),
+            ("entries", verdict.entries.to_string()),
+            ("last hash", plain(&verdict.hash)),
+            ("besides", waiting),
+        ]);
+    };
+    let in_parts = match verdict.in_parts {
+        true => {
+            "the coordinators have no common database, and each has only what came in while it led: \
+             give them one with --database"
+        }
+        false => "",
+    };
+    pairs(&[
+        ("chain", "broken".to_owned()),
+        ("at entry", misfit.sequence.to_string()),
+        ("why", plain(&misfit.why)),
+        ("hint", in_parts.to_owned()),
+        ("before it", format!("{} entries fit", verdict.entries)),
+        ("besides", waiting),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(sequence: u64, detail: &str) -> AuditEntry {
+        AuditEntry {
+            sequence,
+            at_us: 1_795_428_000_000_000,
+            actor: "user:ana".to_owned(),
+            action: "node.cordon".to_owned(),
+            subject: "node-1".to_owned(),
+            detail: detail.to_owned(),
+            previous: "ab".to_owned(),
+            hash: "cd".to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_table_shows_no_escapes_and_no_whole_policy_and_says_what_is_missing() {
+        let page = AuditPage {
+            entries: vec![entry(8, "reason=\"\u{1b}[2J\""), entry(7, &"é".repeat(300))],
+            waiting: 2,
+            head: None,
+        };
+        let text = entries(&page, true, Paint::default());
+        insta::assert_snapshot!(text);
+        let none = AuditPage {
+            entries: Vec::new(),
+            waiting: 0,
+            head: None,
+        };
+        assert_eq!(
+            entries(&none, false, Paint::default()),
+            "nothing like that was done\n"
+        );
+    }
+
+    #[test]
+    fn a_record_is_shown_in_words_and_in_its_own_order() {
+        let detail = r#"{"reason":"a \"fan\"","grace_ms":60000,"serving.replicas":{"from":2,"to":3},"tags":{"team":"nlp"}}"#;
+        assert_eq!(
+            words(detail),
+            r#"reason="a \"fan\"" grace_ms=60000 serving.replicas=2→3 tags={"team":"nlp"}"#
+        );
+        assert_eq!(words("reason=\"a fan\""), "reason=\"a fan\"");
+        assert_eq!(words(""), "");
+    }
+
+    #[test]
+    fn a_spreadsheet_gets_one_cell_for_a_detail_with_commas() {
+        let text = csv_rows(&[entry(7, "a, \"b\"\nc")]);
+        insta::assert_snapshot!(text.replace("\r\n", "\n"));
+    }
+
+    #[test]
+    fn a_verdict_says_where_the_chain_breaks_and_why() {
+        let whole = Verdict {
+            holds: true,
+            entries: 12,
+            hash: "ab".repeat(32),
+            waiting: 1,
+            first_misfit: None,
+            in_parts: false,
+        };
+        insta::assert_snapshot!(verdict(&whole));
+        let broken = Verdict {
+            holds: false,
+            entries: 4,
+            first_misfit: Some(Misfit {
+                sequence: 5,
+                why: "it is missing".to_owned(),
+            }),
+            in_parts: true,
+            ..whole
+        };
+        insta::assert_snapshot!(verdict(&broken));
+    }
+}

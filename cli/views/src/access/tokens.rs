@@ -1,0 +1,68 @@
+//! The current user and their API tokens.
+
+use crate::runs::spec::mark;
+use cli_output::Paint;
+use cli_output::amounts::{ago, moment};
+use cli_output::tables::{pairs, plain, ranked_table};
+use platform_proto::http::*;
+
+/// `platform whoami`.
+pub fn whoami(whoami: &Whoami, url: &str) -> String {
+    pairs(&[
+        ("user", plain(&whoami.user)),
+        ("tenant", plain(&whoami.tenant)),
+        ("role", whoami.role.clone()),
+        ("token", whoami.token.clone()),
+        (
+            "platform",
+            format!("{url}, version {}", plain(&whoami.server_version)),
+        ),
+        ("devices", mark(whoami.simulated).to_owned()),
+        ("currency", whoami.currency.clone()),
+    ])
+}
+
+/// `platform tokens list`.
+pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
+    let rows = list
+        .tokens
+        .iter()
+        .map(|token| {
+            let state = match token.expires_us {
+                _ if token.revoked => "revoked",
+                _ if token.suspended => "suspended",
+                Some(end) if end <= now_us => "expired",
+                _ => "valid",
+            };
+            vec![
+                token.id.clone(),
+                plain(&token.user),
+                plain(&token.tenant),
+                token.role.clone(),
+                state.to_owned(),
+                ago(token.created_us, now_us),
+                token.expires_us.map_or_else(|| "never".to_owned(), moment),
+                plain(token.owner.as_deref().unwrap_or(&token.user)),
+                token
+                    .last_used_us
+                    .map(|used_us| ago(used_us, now_us))
+                    .unwrap_or_default(),
+            ]
+        })
+        .collect();
+    ranked_table(
+        &[
+            ("token", 0),
+            ("user", 1),
+            ("tenant", 5),
+            ("role", 3),
+            ("state", 2),
+            ("created", 7),
+            ("expires", 4),
+            ("owner", 8),
+            ("last use", 6),
+        ],
+        rows,
+        paint,
+    )
+}

@@ -1,0 +1,67 @@
+//! What is wrong with nodes and their devices, and what the policy does about it, as text.
+
+use cli_output::amounts::utc;
+use cli_output::tables::{indented, plain};
+use platform_proto::http::{FaultView, NodeView, PolicyView};
+use std::collections::BTreeMap;
+
+/// The faults of a node with what is done about each; nothing without any.
+pub fn of_node(node: &NodeView) -> String {
+    if node.faults.is_empty() {
+        return String::new();
+    }
+    let lines: Vec<String> = node.faults.iter().map(line).collect();
+    let withheld = node.devices.iter().find(|device| device.withheld);
+    let hint = withheld.map_or_else(String::new, |device| {
+        format!(
+            "give a GPU to runs again with: platform nodes release {} {}\n",
+            plain(&node.name),
+            device.index
+        )
+    });
+    format!("\nfaults\n{}{hint}", indented(&lines.join("\n")))
+}
+
+fn line(fault: &FaultView) -> String {
+    let what = match (fault.device_index, &fault.device) {
+        (Some(index), _) => format!("GPU {index}: "),
+        (None, Some(device)) => format!("{}, gone: ", plain(device)),
+        (None, None) => String::new(),
+    };
+    let done = match fault.response.as_str() {
+        "notify" => "shown only",
+        "avoid" => "nothing new is placed there while it lasts",
+        "quarantine" => "quarantined",
+        "cordon" => "the node was cordoned",
+        "released" => "given to runs again by an operator",
+        other => other,
+    };
+    format!(
+        "{what}{} ({}; {done}, since {})",
+        plain(&fault.words),
+        plain(&fault.name),
+        utc(fault.since_us)
+    )
+}
+
+/// The core's own answers, which no table has.
+const WITHOUT_LINE: &str = "else        quarantine a GPU that needs a reset; avoid one that is silent, and a node whose launches fail; notify of \
+                            container-engine, driver-hangs, ecc, memory-hidden, missing-devices, reset-pending";
+
+/// What is done about which fault, each answer with its faults.
+pub fn responses(policy: &PolicyView) -> String {
+    let mut by_response: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (fault, response) in policy.fault_responses.iter().flatten() {
+        by_response.entry(response).or_default().push(fault);
+    }
+    if by_response.is_empty() {
+        return String::new();
+    }
+    let lines = by_response.into_iter().map(|(response, faults)| {
+        format!("{:<10}  {}", plain(response), plain(&faults.join(", ")))
+    });
+    lines
+        .chain([WITHOUT_LINE.to_owned()])
+        .collect::<Vec<_>>()
+        .join("\n")
+}

@@ -1,0 +1,258 @@
+//! Nodes and their devices as text.
+
+use super::faults;
+use crate::runs::spec::mark;
+use cli_output::Paint;
+use cli_output::amounts::{duration_ms, memory, milli};
+use cli_output::tables::{indented, pairs, plain, ranked_table};
+use platform_proto::http::*;
+use std::collections::BTreeMap;
+
+/// `platform nodes list`.
+pub fn nodes(list: &NodeList, paint: Paint) -> String {
+    if list.nodes.is_empty() {
+        return "no nodes; start one with `platform agent`\n".to_owned();
+    }
+    let rows = list
+        .nodes
+        .iter()
+        .map(|node| {
+            let mut models: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+            for device in &node.devices {
+                let count = models.entry(&device.model).or_default();
+                count.0 += 1;
+                count.1 += u64::from(device.share_allocated_milli);
+            }
+            let devices: Vec<String> = models
+                .iter()
+                .map(|(model, (count, _))| format!("{count}x{}", plain(model)))
+                .collect();
+            let used: u64 = models.values().map(|(_, used)| used).sum();
+            vec![
+                plain(&node.name),
+                plain(&node.pool),
+                node.state.clone(),
+                if devices.is_empty() {
+                    "none".to_owned()
+                } else {
+                    devices.join(" ")
+                },
+                format!("{} of {}", milli(used), node.devices.len()),
+                format!(
+                    "{} of {}",
+                    milli(node.cpu_reserved_milli),
+                    milli(node.cpu_milli)
+                ),
+                format!(
+                    "{} of {}",
+                    memory(node.memory_reserved_mib),
+                    memory(node.memory_mib)
+                ),
+                node.runs.len().to_string(),
+                note(node),
+            ]
+        })
+        .collect();
+    ranked_table(
+        &[
+            ("node", 0),
+            ("pool", 5),
+            ("state", 1),
+            ("devices", 3),
+            ("GPUs used", 2),
+            ("CPUs", 7),
+            ("memory", 8),
+            ("runs", 6),
+            ("note", 4),
+        ],
+        rows,
+        paint,
+    )
+}
+
+fn note(node: &NodeView) -> String {
+    let withheld = node.devices.iter().filter(|device| device.withheld).count();
+    let withheld = (withheld > 0).then(|| format!("GPUs withheld: {withheld}"));
+    let mark = Some(mark(node.simulated).to_owned()).filter(|mark| !mark.is_empty());
+    let reason = node.reason.as_deref().map(plain);
+    let parts = [mark, withheld, reason].into_iter().flatten();
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+/// How members of gangs reach each other from here, where they can be in containers.
+fn gangs(node: &NodeView) -> String {
+    match &node.gang_address {
+        Some(address) => {
+            format!(
+                "in containers, on networks of their own by {}",
+                plain(address)
+            )
+        }
+        None if node.runtimes.iter().any(|runtime| runtime == "docker") => {
+            "in containers, on this node's network".to_owned()
+        }
+        None => String::new(),
+    }
+}
+
+/// The devices of a node, each with what is granted of it and how busy it is.
+fn devices(node: &NodeView, paint: Paint) -> String {
+    if node.devices.is_empty() {
+        return String::new();
+    }
+    let rows = node
+        .devices
+        .iter()
+        .map(|device| {
+            vec![
+                device.index.to_string(),
+                plain(&device.model) + if device.simulated { " (simulated)" } else { "" },
+                format!(
+                    "{} of {}",
+                    memory(device.memory_allocated_mib),
+                    memory(device.memory_mib)
+                ),
+                if device.withheld {
+                    "withheld".to_owned()
+                } else {
+                    milli(u64::from(device.share_allocated_milli))
+                },
+                wiring(device),
+                match device.utilization_percent {
+                    Some(percent) => format!("{percent:.0}%"),
+                    None if device.unknown => "unknown".to_owned(),
+                    None => String::new(),
+                },
+                device.memory_used_mib.map(memory).unwrap_or_default(),
+                device.runs.join(" "),
+            ]
+        })
+        .collect();
+    format!(
+        "\n{}",
+        ranked_table(
+            &[
+                ("#", 0),
+                ("device", 1),
+                ("memory granted", 5),
+                ("share", 2),
+                ("topology", 7),
+                ("busy", 4),
+                ("memory used", 6),
+                ("runs", 3)
+            ],
+            rows,
+            paint
+        )
+    )
+}
+
+/// `platform nodes show`.
+pub fn node(node: &NodeView, paint: Paint) -> String {
+    let mut text = pairs(&[
+        ("node", plain(&node.name)),
+        ("pool", plain(&node.pool)),
+        ("rack", node.rack.as_deref().map(plain).unwrap_or_default()),
+        ("state", paint.state(&node.state)),
+        ("why", node.reason.as_deref().map(plain).unwrap_or_default()),
+        (
+            "CPUs",
+            format!(
+                "{} of {} reserved",
+                milli(node.cpu_reserved_milli),
+                milli(node.cpu_milli)
+            ),
+        ),
+        (
+            "memory",
+            format!(
+                "{} of {} reserved",
+                memory(node.memory_reserved_mib),
+                memory(node.memory_mib)
+            ),
+        ),
+        ("runtimes", node.runtimes.join(", ")),
+        ("gangs", gangs(node)),
+        ("agent", format!("version {}", plain(&node.agent_version))),
+        (
+            "driver",
+            node.driver_version
+                .as_deref()
+                .map(plain)
+                .unwrap_or_default(),
+        ),
+        (
+            "heard",
+            node.heard_ago_ms.map_or_else(
+                || "not since the coordinator started".to_owned(),
+                |ms| format!("{} ago", duration_ms(ms)),
+            ),
+        ),
+        ("runs", node.runs.join(" ")),
+        ("devices", mark(node.simulated).to_owned()),
+    ]);
+    text.push_str(&devices(node, paint));
+    text.push_str(&ids(node));
+    text.push_str(&faults::of_node(node));
+    if !node.off_platform.is_empty() {
+        let lines: Vec<String> = node.off_platform.iter().map(|line| plain(line)).collect();
+        text.push_str(&format!(
+            "\noff-platform use\n{}",
+            indented(&lines.join("\n"))
+        ));
+    }
+    text
+}
+
+/// The platform's numbers are not those of `nvidia-smi`, which knows GPUs by these, too. No column: they are long.
+fn ids(node: &NodeView) -> String {
+    let real = node.devices.iter().filter(|device| !device.simulated);
+    let lines: Vec<String> = real
+        .map(|device| format!("{}  {}", device.index, plain(&device.id)))
+        .collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    format!("\nUUIDs\n{}", indented(&lines.join("\n")))
+}
+
+/// What a device shares with others of its node: those with the same words are together.
+fn wiring(device: &DeviceView) -> String {
+    [
+        ("NVLink", device.nvlink_island),
+        ("switch", device.pcie_switch),
+        ("NUMA", device.numa_node),
+    ]
+    .into_iter()
+    .filter_map(|(level, shared)| Some(format!("{level} {}", shared?)))
+    .collect::<Vec<_>>()
+    .join(", ")
+}
+
+/// What a change of a node did, or would do.
+pub fn node_change(change: &NodeChange, paint: Paint) -> String {
+    let mut text = format!(
+        "{} is {}\n",
+        plain(&change.node.name),
+        paint.state(&change.node.state)
+    );
+    if !change.affected_runs.is_empty() {
+        let verb = if change.dry_run {
+            "would be stopped"
+        } else {
+            "are stopped"
+        };
+        let when = if change.node.state == "draining" {
+            "at its deadline "
+        } else {
+            ""
+        };
+        text.push_str(&format!(
+            "  {when}{verb}: {}\n",
+            change.affected_runs.join(" ")
+        ));
+    } else if change.dry_run {
+        text.push_str("  no run would be stopped\n");
+    }
+    text
+}

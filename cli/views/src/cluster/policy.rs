@@ -1,0 +1,283 @@
+//! The output of `platform policy show` and `platform policy test`.
+
+use super::faults;
+use cli_output::Paint;
+use cli_output::amounts::{bytes, duration_ms, memory, milli, money};
+use cli_output::tables::{pairs, plain, ranked_table};
+use platform_proto::http::*;
+use platform_spec::Zone;
+use std::collections::BTreeMap;
+
+/// Lines, or that there are none.
+fn lines(lines: &[String]) -> String {
+    match lines.is_empty() {
+        true => "none".to_owned(),
+        false => lines.join("\n"),
+    }
+}
+
+fn required_tags(policy: &PolicyView) -> String {
+    let required: Vec<String> = policy
+        .required_tags
+        .iter()
+        .map(|(key, rule)| {
+            let allowed: Vec<String> = rule.allowed.iter().map(|value| plain(value)).collect();
+            format!(
+                "{}  {}",
+                plain(key),
+                if allowed.is_empty() {
+                    "any value".to_owned()
+                } else {
+                    allowed.join(", ")
+                }
+            )
+        })
+        .collect();
+    lines(&required)
+}
+
+fn caps(policy: &PolicyView) -> String {
+    let each = policy
+        .gpu_memory_caps_mib
+        .iter()
+        .map(|(model, mib)| format!("{}  {} of each GPU", plain(model), memory(*mib)));
+    let in_sum = policy
+        .gpu_memory_cap_sums_mib
+        .iter()
+        .map(|(model, mib)| format!("{}  {} in sum", plain(model), memory(*mib)));
+    let caps: Vec<String> = each.chain(in_sum).collect();
+    lines(&caps)
+}
+
+/// Prices by model, those to come behind those of now.
+fn prices(policy: &PolicyView, zone: &Zone) -> String {
+    let price =
+        |model: &str, micro| format!("{}  {}", plain(model), money(micro, &policy.currency));
+    let now = policy
+        .gpu_hour_price_micro
+        .iter()
+        .map(|(model, micro)| ((model, 0), price(model, *micro)));
+    let to_come = policy.scheduled_prices.iter().map(|later| {
+        let text = price(&later.gpu_model, later.price_micro);
+        (
+            (&later.gpu_model, later.from_us),
+            format!("{text} from {}", zone.text(later.from_us)),
+        )
+    });
+    let in_order: BTreeMap<_, _> = now.chain(to_come).collect();
+    let mut prices: Vec<String> = in_order.into_values().collect();
+    prices.push(format!(
+        "any other  {}",
+        money(policy.default_gpu_hour_price_micro, &policy.currency)
+    ));
+    prices.join("\n")
+}
+
+/// `platform policy show`.
+pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
+    let [discounts, cost_centres, shared_cost] = crate::finance_policy(policy);
+    pairs(&[
+        ("version", policy.version.to_string()),
+        ("required tags", required_tags(policy)),
+        ("when missing", policy.tag_mode.clone()),
+        ("GPU-memory caps", caps(policy)),
+        (
+            "GPU-memory reserve",
+            match policy.gpu_memory_reserve_mib {
+                None | Some(0) => "none".to_owned(),
+                Some(mib) => format!(
+                    "{} of each GPU that runs share are kept for its driver",
+                    memory(mib)
+                ),
+            },
+        ),
+        ("price of a GPU-hour", prices(policy, zone)),
+        discounts,
+        cost_centres,
+        shared_cost,
+        ("time zone", plain(zone.label())),
+        ("priorities", priorities(policy)),
+        (
+            "fair share",
+            match policy.fair_share_half_life_ms {
+                0 => "by what tenants hold now".to_owned(),
+                half_life_ms => format!(
+                    "by what tenants hold now and held before, which counts half after {}",
+                    duration_ms(half_life_ms)
+                ),
+            },
+        ),
+        (
+            "minimum run",
+            format!(
+                "{} before a run may be stopped for another",
+                duration_ms(policy.minimum_run_ms)
+            ),
+        ),
+        (
+            "reservation",
+            format!(
+                "after {} without room in its turn, devices are kept for a run",
+                duration_ms(policy.reservation_after_ms)
+            ),
+        ),
+        ("default image", default_image(policy)),
+        ("time limit", default_time_limit(policy)),
+        ("outputs limit", outputs_limit(policy)),
+        ("templates", templates(policy)),
+        ("packages", package_indexes(policy)),
+        (
+            "sign-on",
+            crate::access::sso::in_policy(policy.sign_on.as_ref()),
+        ),
+        ("idle GPUs", idle_policy(policy)),
+        ("deployments", serving_policy(policy)),
+        ("faults", faults::responses(policy)),
+        (
+            "retry wait",
+            format!(
+                "{} after a failure, doubled with each, at most {}",
+                duration_ms(policy.retry_wait_ms),
+                duration_ms(policy.retry_wait_longest_ms)
+            ),
+        ),
+    ])
+}
+
+/// The priority classes, highest first, and whom each is for.
+fn priorities(policy: &PolicyView) -> String {
+    let mut classes: Vec<_> = policy.priority_classes.iter().flatten().collect();
+    classes.sort_by_key(|(_, class)| std::cmp::Reverse(class.priority));
+    if classes.is_empty() {
+        return "numbers alone, -100 to 100, open to all".to_owned();
+    }
+    let lines: Vec<String> = classes
+        .into_iter()
+        .map(|(name, class)| {
+            let role = class.role.as_deref().map_or_else(String::new, |role| {
+                format!(", for a {} and above", plain(role))
+            });
+            let tenants = match class.tenants.as_slice() {
+                [] => String::new(),
+                tenants => format!(", for runs of {}", plain(&tenants.join(", "))),
+            };
+            let right = if class.preempts { "" } else { ", stops nobody" };
+            format!("{}  {}{role}{tenants}{right}", plain(name), class.priority)
+        })
+        .collect();
+    lines.join("\n")
+}
+
+/// `platform policy test`.
+pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
+    let judged = tested.judged;
+    if tested.refused.is_empty() {
+        return format!("none of {judged} runs and releases would have been refused\n");
+    }
+    let rows = tested.refused.iter().map(|one| {
+        let cells = [&one.what, &one.user, &one.tenant, &one.message];
+        cells.map(|cell| plain(cell)).to_vec()
+    });
+    let table = ranked_table(
+        &[("request", 0), ("user", 2), ("tenant", 3), ("error", 1)],
+        rows.collect(),
+        paint,
+    );
+    let count = tested.refused.len();
+    format!("{table}{count} of {judged} runs and releases would have been refused\n")
+}
+
+fn serving_policy(policy: &PolicyView) -> String {
+    let Some(serving) = &policy.serving else {
+        return String::new();
+    };
+    let images: String = serving
+        .images
+        .iter()
+        .map(|(framework, image)| {
+            format!("\n{} in containers, on {}", plain(framework), plain(image))
+        })
+        .collect();
+    let span = |ms: u64| duration_ms(ms);
+    let busy = match serving.busy_percent {
+        0 => "never more nor fewer than asked for".to_owned(),
+        percent => format!("as many as are {percent} % busy"),
+    };
+    let sleep = match serving.staging_sleeps_after_ms {
+        0 => String::new(),
+        ms => format!("; staged ones sleep after {} without a request", span(ms)),
+    };
+    format!(
+        "{} replicas, at most {}; each with {} GPU where its framework uses one, {} CPU and {}\n{busy}{sleep}\n\
+         accuracy of at least {} for production; a second person has {} to agree{images}",
+        serving.replicas,
+        serving.most_replicas,
+        serving.gpus,
+        milli(serving.cpu_milli),
+        memory(serving.memory_mib),
+        serving.least_accuracy,
+        span(serving.approval_within_ms)
+    )
+}
+
+fn default_image(policy: &PolicyView) -> String {
+    match policy.default_image.as_deref() {
+        None | Some("") => "none: runs that name none have no container".to_owned(),
+        Some(image) => format!("{}, for runs that name none", plain(image)),
+    }
+}
+
+fn default_time_limit(policy: &PolicyView) -> String {
+    let runs = policy.runs.as_ref();
+    match runs.and_then(|runs| runs.time_limit_ms) {
+        None => "none for runs that name none".to_owned(),
+        Some(limit_ms) => format!("{}, for runs that name none", duration_ms(limit_ms)),
+    }
+}
+
+fn outputs_limit(policy: &PolicyView) -> String {
+    let limit = policy
+        .runs
+        .as_ref()
+        .and_then(|runs| runs.outputs_limit_bytes);
+    format!(
+        "{} per attempt and node",
+        bytes(limit.unwrap_or(DEFAULT_OUTPUTS_LIMIT_BYTES))
+    )
+}
+
+fn templates(policy: &PolicyView) -> String {
+    let runs = policy.runs.as_ref();
+    match runs.and_then(|runs| runs.templates.as_deref()) {
+        None => "those of the platform".to_owned(),
+        Some(place) => format!("those of the platform, and of {}", plain(place)),
+    }
+}
+
+fn package_indexes(policy: &PolicyView) -> String {
+    let bound = policy.package_indexes.iter().flatten();
+    let lines: Vec<String> = bound
+        .map(|(packages, url)| format!("{} from {} alone", plain(packages), plain(url)))
+        .collect();
+    match lines.is_empty() {
+        true => "from the indexes that nodes and runs name".to_owned(),
+        false => lines.join("\n"),
+    }
+}
+
+fn idle_policy(policy: &PolicyView) -> String {
+    let span = |ms: u64| duration_ms(ms);
+    let Some(warn_ms) = policy.idle_warn_after_ms else {
+        return "are let be".to_owned();
+    };
+    let stop = match policy.idle_stop_after_ms {
+        Some(stop_ms) => format!("stopped after {}", span(stop_ms)),
+        None => "not stopped".to_owned(),
+    };
+    format!(
+        "below {} % of use: a run is warned after {} and {stop}; justified for at most {}",
+        policy.idle_below_percent,
+        span(warn_ms),
+        span(policy.longest_justification_ms)
+    )
+}

@@ -1,0 +1,133 @@
+//! Tables of pools and quotas.
+
+use crate::runs::spec::mark;
+use cli_output::Paint;
+use cli_output::amounts::{duration_ms, milli};
+use cli_output::tables::{plain, ranked_table};
+use platform_proto::http::*;
+
+/// `platform pools list` and `show`.
+pub fn pools(pools: &[PoolView], paint: Paint) -> String {
+    let rows = pools
+        .iter()
+        .map(|pool| {
+            let devices: Vec<String> = pool
+                .devices
+                .iter()
+                .map(|(model, count)| format!("{count}x{}", plain(model)))
+                .collect();
+            vec![
+                plain(&pool.name),
+                pool.nodes.to_string(),
+                if devices.is_empty() {
+                    "none".to_owned()
+                } else {
+                    devices.join(" ")
+                },
+                format!("{} of {}", milli(pool.used_milli), milli(pool.gpu_milli)),
+                pool.waiting.to_string(),
+                match pool.age_bound_ms {
+                    Some(bound_ms) => {
+                        format!("{}, {} at most", plain(&pool.order), duration_ms(bound_ms))
+                    }
+                    None => plain(&pool.order),
+                },
+                mark(pool.simulated).to_owned(),
+                plain(&pool.description),
+            ]
+        })
+        .collect();
+    ranked_table(
+        &[
+            ("pool", 0),
+            ("nodes", 4),
+            ("devices", 2),
+            ("GPUs used", 1),
+            ("waiting", 3),
+            ("order", 6),
+            ("note", 5),
+            ("description", 7),
+        ],
+        rows,
+        paint,
+    )
+}
+
+pub(crate) fn quota_figure(quota: &QuotaView) -> String {
+    quota.gpu_milli.map_or_else(|| "none".to_owned(), milli)
+}
+
+/// `platform quotas list`, `show` and `set`.
+pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
+    if quotas.is_empty() {
+        return "no quotas: every tenant may use every GPU; set one with `platform quotas set TENANT --gpus N`\n".to_owned();
+    }
+    let some = |amount: u64| {
+        if amount == 0 {
+            String::new()
+        } else {
+            milli(amount)
+        }
+    };
+    // Most platforms have no line for a single model, and need no column for it.
+    let is_by_model = quotas.iter().any(|quota| quota.model.is_some());
+    let model = |quota: &QuotaView| {
+        let model = quota.model.as_deref();
+        is_by_model.then(|| model.map_or_else(|| "all".to_owned(), plain))
+    };
+    let rows = quotas
+        .iter()
+        .map(|quota| {
+            let has_line = quota.gpu_milli.is_some();
+            let ceiling = |amount: Option<u64>, without: &str| match (has_line, amount) {
+                (false, _) => String::new(),
+                (true, Some(amount)) => milli(amount),
+                (true, None) => without.to_owned(),
+            };
+            let mut row = vec![plain(&quota.tenant), plain(&quota.pool)];
+            row.extend(model(quota));
+            row.extend([
+                quota_figure(quota),
+                ceiling(quota.limit_milli, "none"),
+                ceiling(quota.lend_milli, "all"),
+                milli(quota.used_milli),
+                some(quota.recent_milli),
+                some(quota.borrowed_milli),
+                some(quota.lent_milli),
+                some(quota.waiting_milli),
+            ]);
+            row
+        })
+        .collect();
+    let mut heads = vec![("tenant", 0), ("pool", 1)];
+    heads.extend(is_by_model.then_some(("model", 1)));
+    heads.extend([
+        ("quota", 2),
+        ("limit", 5),
+        ("lend limit", 9),
+        ("used", 3),
+        ("recent use", 7),
+        ("borrowed", 6),
+        ("lent", 8),
+        ("waiting", 4),
+    ]);
+    ranked_table(&heads, rows, paint)
+}
+
+/// Who would be stopped, on a dry run.
+pub fn preempts(preempts: &[PreemptedView]) -> String {
+    let lines: Vec<String> = preempts
+        .iter()
+        .map(|preempted| {
+            format!(
+                "{} ({}) of {} would be stopped and queued again for {} of {}",
+                plain(&preempted.run),
+                plain(&preempted.name),
+                plain(&preempted.tenant),
+                plain(&preempted.claimant),
+                plain(&preempted.claimant_tenant)
+            )
+        })
+        .collect();
+    lines.join("\n")
+}

@@ -1,0 +1,107 @@
+//! The cost report, as a table and as CSV.
+
+use cli_output::Paint;
+use cli_output::amounts::{gpu_hours, moment, money_figure};
+use cli_output::tables::{csv_cell, plain, ranked_table};
+use platform_proto::http::*;
+use platform_spec::Zone;
+
+/// `platform cost`.
+pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
+    let line = |row: &CostRow, key: &str| {
+        vec![
+            key.to_owned(),
+            row.runs.to_string(),
+            gpu_hours(row.gpu_us),
+            money_figure(row.cost_micro),
+        ]
+    };
+    let mut rows: Vec<Vec<String>> = report
+        .rows
+        .iter()
+        .map(|row| {
+            line(
+                row,
+                &if row.key.is_empty() {
+                    "(none)".to_owned()
+                } else {
+                    plain(&row.key)
+                },
+            )
+        })
+        .collect();
+    rows.push(line(&report.total, "total"));
+    let cost = format!("cost ({})", report.currency);
+    let mut text = ranked_table(
+        &[
+            (report.by.as_str(), 0),
+            ("runs", 3),
+            ("GPU hours", 2),
+            (cost.as_str(), 1),
+        ],
+        rows,
+        paint,
+    );
+    if !report.rows.is_empty() && report.rows.iter().all(|row| row.key.is_empty()) {
+        let by = plain(&report.by);
+        let flag = match report.by.as_str() {
+            "model" => "--model NAME".to_owned(),
+            _ => format!("--tag {}=VALUE", by.strip_prefix("tag:").unwrap_or(&by)),
+        };
+        text.push_str(&format!("no run of this time was submitted with {flag}\n"));
+    }
+    if !report.rates.is_empty() {
+        let rates = report
+            .rates
+            .iter()
+            .map(|rate| {
+                vec![
+                    plain(&rate.gpu_model),
+                    money_figure(rate.price_micro),
+                    gpu_hours(rate.gpu_us),
+                    money_figure(rate.cost_micro),
+                ]
+            })
+            .collect();
+        text.push_str("\nat these prices\n");
+        text.push_str(&ranked_table(
+            &[
+                ("GPU", 0),
+                ("per hour", 2),
+                ("GPU hours", 3),
+                (cost.as_str(), 1),
+            ],
+            rates,
+            paint,
+        ));
+        text.push('\n');
+    }
+    let [since, until] = [report.since_us, report.until_us].map(|at_us| match zone.is_utc() {
+        true => moment(at_us),
+        false => zone.text(at_us),
+    });
+    text.push_str(&format!("from {since} to {until}\n"));
+    if report.simulated {
+        text.push_str("some of it ran on simulated devices\n");
+    }
+    text
+}
+
+/// `platform cost --format csv`: exact figures, a header, RFC 4180 quoting. Programs compare the header: it keeps its columns.
+pub fn cost_csv(report: &CostReport) -> String {
+    let mut text = format!(
+        "{},runs,gpu_us,cost_micro,currency\r\n",
+        csv_cell(&report.by)
+    );
+    for row in &report.rows {
+        text.push_str(&format!(
+            "{},{},{},{},{}\r\n",
+            csv_cell(&row.key),
+            row.runs,
+            row.gpu_us,
+            row.cost_micro,
+            csv_cell(&report.currency)
+        ));
+    }
+    text
+}

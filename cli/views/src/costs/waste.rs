@@ -1,0 +1,97 @@
+//! `platform cost --waste`.
+
+use super::finance::US_PER_MICRO_HOUR;
+use cli_output::Paint;
+use cli_output::amounts::{gpu_hours, moment, money_figure};
+use cli_output::sheet::{Cell, Sheet};
+use cli_output::tables::{plain, table};
+use platform_proto::http::{GpuCost, WasteReport, WasteRow};
+
+const PARTS: [&str; 6] = ["billed", "useful", "starting", "idle", "stalled", "lost"];
+
+fn parts(row: &WasteRow) -> [GpuCost; 6] {
+    [
+        row.billed,
+        row.useful,
+        row.starting,
+        row.idle,
+        row.stalled,
+        row.lost,
+    ]
+}
+
+/// One table of GPU hours and one of money.
+pub fn waste(report: &WasteReport, paint: Paint) -> String {
+    let heading = [&[report.by.as_str()][..], &PARTS].concat();
+    let section = |title: &str, figure: fn(GpuCost) -> String| {
+        let groups = report.rows.iter().map(|row| {
+            (
+                if row.key.is_empty() {
+                    "(none)"
+                } else {
+                    &row.key
+                },
+                row,
+            )
+        });
+        let rows = groups.chain([("total", &report.total)]).map(|(key, row)| {
+            [plain(key)]
+                .into_iter()
+                .chain(parts(row).map(figure))
+                .collect()
+        });
+        format!(
+            "{}\n{}\n",
+            paint.bold(title),
+            table(&heading, rows.collect(), paint)
+        )
+    };
+    format!(
+        "{}{}lost: work since the last checkpoint of an attempt that failed or was preempted\nfrom {} until {}{}\n",
+        section("GPU hours", |part| gpu_hours(part.gpu_us)),
+        section(&format!("cost ({})", report.currency), |part| money_figure(
+            part.cost_micro
+        )),
+        moment(report.since_us),
+        moment(report.until_us),
+        if report.simulated {
+            ", with simulated GPUs"
+        } else {
+            ""
+        },
+    )
+}
+
+/// One row for each group and part, so that a column's sum is the bill.
+pub fn waste_sheet(report: &WasteReport) -> Sheet {
+    let rows = report.rows.iter().flat_map(|row| {
+        PARTS
+            .into_iter()
+            .zip(parts(row))
+            .skip(1)
+            .map(|(name, part)| {
+                vec![
+                    Cell::Text(row.key.clone()),
+                    Cell::Text(name.to_owned()),
+                    Cell::Micro(part.gpu_us / US_PER_MICRO_HOUR),
+                    Cell::Micro(part.cost_micro),
+                    Cell::Text(report.currency.clone()),
+                    Cell::Whole(part.gpu_us),
+                    Cell::Whole(part.cost_micro),
+                ]
+            })
+    });
+    let heading = [
+        &report.by,
+        "part",
+        "gpu_hours",
+        "cost",
+        "currency",
+        "gpu_us",
+        "cost_micro",
+    ];
+    Sheet {
+        heading: heading.map(str::to_owned).into(),
+        rows: rows.collect(),
+    }
+}

@@ -1,0 +1,22 @@
+//! Renders API responses as text. The functions are pure: the same value and time give the same text, so snapshots can
+//! test complete outputs.
+
+mod access;
+mod cluster;
+mod costs;
+mod pipelines;
+mod runs;
+mod serving;
+mod support;
+#[cfg(test)]
+mod tests;
+mod tracking;
+
+pub use access::*;
+pub use cluster::*;
+pub use costs::*;
+pub use pipelines::*;
+pub use runs::*;
+pub use serving::*;
+pub use support::*;
+pub use tracking::*;

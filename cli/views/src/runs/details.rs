@@ -1,0 +1,565 @@
+//! Lists, details and comparisons of runs.
+
+use super::spec::{command_line, devices_asked, on_disconnect, shown, tags};
+use super::{
+    array_row, element, first_failure, idle, outlook, parameters, pool, resumed, training, unsent,
+};
+use cli_output::Paint;
+use cli_output::amounts::{
+    ago, bytes, duration, duration_ms, gpu_hours, memory, metric, milli, moment, money,
+};
+use cli_output::tables::{indented, pairs, plain, ranked_table, short_name, side_by_side, table};
+use platform_proto::http::*;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// From start to end, or until now.
+/// How long the last attempt ran, or has run: a run that was stopped and waits again grows no older.
+fn run_duration(run: &RunView, now_us: u64) -> String {
+    run.started_us.map_or_else(String::new, |start| {
+        let stopped = run.attempts.last().and_then(|attempt| attempt.ended_us);
+        let end = stopped.or(run.ended_us).unwrap_or(now_us);
+        duration(end.saturating_sub(start))
+    })
+}
+
+/// `platform runs list`.
+pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
+    if list.runs.is_empty() && list.arrays.is_empty() {
+        return "no runs; start one with `platform run --tag team=… train.py`\n".to_owned();
+    }
+    // Newest first: an array has the number of the first of its runs.
+    let number = |id: &str| -> u64 {
+        let digits = id.rsplit('-').next().unwrap_or_default();
+        digits.parse().unwrap_or(0)
+    };
+    let mut rows: Vec<Vec<String>> = list
+        .runs
+        .iter()
+        .map(|run| {
+            vec![
+                run.id.clone(),
+                run_name(run),
+                run.state.clone(),
+                pool::short(run),
+                plain(&shown(
+                    run.spec.priority,
+                    run.spec.priority_class.as_deref(),
+                )),
+                plain(&run.user),
+                tags(&run.spec.tags),
+                devices_asked(&run.spec)
+                    + if run.simulated { " (simulated)" } else { "" }
+                    + &idle::mark(run),
+                run_duration(run, now_us),
+                money(run.cost_micro, &run.currency),
+                ago(run.submitted_us, now_us),
+            ]
+        })
+        .collect();
+    rows.extend(list.arrays.iter().map(|array| array_row(array, now_us)));
+    rows.sort_by_key(|row| std::cmp::Reverse(number(&row[0])));
+    for row in &mut rows {
+        row[1] = short_name(&row[1], paint);
+    }
+    let mut columns = vec![
+        ("run", 0),
+        ("name", 2),
+        ("state", 1),
+        ("pool", 8),
+        ("priority", 9),
+        ("user", 6),
+        ("tags", 10),
+        ("devices", 4),
+        ("duration", 3),
+        ("cost", 7),
+        ("submitted", 5),
+    ];
+    // Where every run has the usual priority, or all are in one pool, there is nothing to tell.
+    let all_are = |place: usize, usual: &str| rows.iter().all(|row| row[place] == usual);
+    let left_out = [
+        ("pool", all_are(3, &rows[0][3])),
+        ("priority", all_are(4, "")),
+    ];
+    for (column, _) in left_out.into_iter().filter(|(_, is_left_out)| *is_left_out) {
+        if let Some(place) = columns.iter().position(|(known, _)| *known == column) {
+            columns.remove(place);
+            for row in &mut rows {
+                row.remove(place);
+            }
+        }
+    }
+    let mut text = ranked_table(&columns, rows, paint);
+    text.push_str(&never_started(list));
+    if let Some(array) = list.arrays.first() {
+        text.push_str(&format!(
+            "to list the runs of an array: platform runs list --array {}\n",
+            array.id
+        ));
+    }
+    if let Some(next) = &list.next {
+        text.push_str(&format!("older: platform runs list --before {next}\n"));
+    }
+    text
+}
+
+/// What is said of runs that have waited from the start, each reason once: time alone may not help them.
+fn never_started(list: &RunList) -> String {
+    let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for run in &list.runs {
+        if let Some(detail) = &run.detail
+            && run.state == "queued"
+            && run.attempts.is_empty()
+        {
+            reasons.entry(detail).or_default().push(&run.id);
+        }
+    }
+    let told = reasons.into_iter().map(|(detail, runs)| {
+        let more = match runs.len() {
+            1 => String::new(),
+            count => format!(" and {} more", count - 1),
+        };
+        format!("{}{more}: {}\n", runs[0], plain(detail))
+    });
+    told.collect()
+}
+
+/// Its name, and what sets it apart in its array.
+fn run_name(run: &RunView) -> String {
+    let Some(element) = &run.element else {
+        return plain(&run.spec.name);
+    };
+    let own = format!("{} [{}]", plain(&run.spec.name), element.index);
+    format!("{own} {}", parameters(&element.parameters))
+        .trim_end()
+        .to_owned()
+}
+
+/// `platform runs list --tracked`.
+pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
+    if list.runs.is_empty() {
+        return "nothing tracked yet\n".to_owned();
+    }
+    let rows = list
+        .runs
+        .iter()
+        .map(|run| {
+            vec![
+                run.run.clone(),
+                plain(&run.name),
+                // A run of the platform whose program never opened the SDK has only its log here.
+                Some(&run.status)
+                    .filter(|status| *status != "unknown")
+                    .cloned()
+                    .unwrap_or_default(),
+                plain(&run.user) + if run.private { " (private)" } else { "" },
+                tags(&run.tags),
+                ago(run.started_us, now_us),
+            ]
+        })
+        .collect();
+    ranked_table(
+        &[
+            ("run", 0),
+            ("name", 2),
+            ("state", 1),
+            ("user", 4),
+            ("tags", 5),
+            ("started", 3),
+        ],
+        rows,
+        paint,
+    )
+}
+
+/// Whether a metric is the user's own; the SDK's readings of the machine stand under `system/`.
+pub fn is_own_metric(key: &str) -> bool {
+    !key.starts_with("system/") && !key.starts_with("system.")
+}
+
+/// The newest values in one line, at most so many.
+pub fn metrics_line(metrics: &BTreeMap<String, MetricLatest>, most: usize) -> String {
+    let own: Vec<(&String, &MetricLatest)> = metrics
+        .iter()
+        .filter(|(key, _)| is_own_metric(key))
+        .collect();
+    let mut parts: Vec<String> = own
+        .iter()
+        .take(most)
+        .map(|(key, latest)| format!("{}={}", plain(key), metric(latest.value)))
+        .collect();
+    if own.len() > most {
+        parts.push(format!("and {} more", own.len() - most));
+    }
+    parts.join(" ")
+}
+
+/// `platform runs show`.
+pub fn run(
+    run: Option<&RunView>,
+    tracked: Option<&TrackedRun>,
+    now_us: u64,
+    paint: Paint,
+) -> String {
+    let mut text = String::new();
+    if let Some(run) = run {
+        text.push_str(&run_head(run, now_us, paint));
+        for attempt in &run.attempts {
+            text.push_str(&attempt_text(attempt, now_us));
+            let resumed = tracked.and_then(|tracked| resumed(tracked, attempt.number));
+            text.push_str(&indented(&resumed.unwrap_or_default()));
+        }
+    } else if let Some(tracked) = tracked {
+        text.push_str(&pairs(&[
+            ("run", tracked.run.clone()),
+            ("name", plain(&tracked.name)),
+            ("state", paint.state(&tracked.status)),
+            ("user", plain(&tracked.user)),
+            ("tags", tags(&tracked.tags)),
+            ("parent", tracked.parent.clone().unwrap_or_default()),
+            ("started", moment(tracked.started_us)),
+            (
+                "took",
+                tracked
+                    .ended_us
+                    .map(|end| duration(end.saturating_sub(tracked.started_us)))
+                    .unwrap_or_default(),
+            ),
+        ]));
+    }
+    let details = pairs(&training::details(run, tracked, now_us));
+    if !details.is_empty() {
+        text.push_str(&format!("\n{details}"));
+    }
+    if let Some(tracked) = tracked {
+        let charged = run.map(|run| &run.spec.tags);
+        let is_own = |key: &String| charged.is_some_and(|charged| !charged.contains_key(key));
+        let own = tracked.tags.iter().filter(|(key, _)| is_own(key));
+        let own: BTreeMap<_, _> = own
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
+        if !own.is_empty() {
+            text.push_str(&format!("\nscript's tags  {}\n", tags(&own)));
+        }
+        let shows_error = run.and_then(|run| first_failure(run, tracked)).is_none();
+        text.push_str(&tracked_text(tracked, shows_error, paint));
+    }
+    text
+}
+
+fn run_head(run: &RunView, now_us: u64, paint: Paint) -> String {
+    let spec = &run.spec;
+    pairs(&[
+        ("run", run.id.clone()),
+        ("name", plain(&spec.name)),
+        ("state", paint.state(&run.state)),
+        ("why", run.detail.as_deref().map(plain).unwrap_or_default()),
+        (
+            "exit code",
+            run.exit_code
+                .map(|code| code.to_string())
+                .unwrap_or_default(),
+        ),
+        ("unsent", unsent(run)),
+        ("idle", idle::idle(run)),
+        ("justified", idle::justification(run)),
+        ("user", plain(&run.user)),
+        ("tenant", plain(&run.tenant)),
+        ("follows", plain(&run.spec.after.join(", "))),
+        (
+            "array",
+            run.element.as_ref().map(element).unwrap_or_default(),
+        ),
+        (
+            "parameters",
+            run.element
+                .as_ref()
+                .map(|element| parameters(&element.parameters))
+                .unwrap_or_default(),
+        ),
+        ("pool", pool::full(run)),
+        (
+            "priority",
+            plain(&shown(spec.priority, spec.priority_class.as_deref())),
+        ),
+        ("tags", tags(&spec.tags)),
+        (
+            "model",
+            spec.model.as_deref().map(plain).unwrap_or_default(),
+        ),
+        ("command", plain(&command_line(&spec.command))),
+        (
+            "image",
+            spec.image.as_deref().map(plain).unwrap_or_default(),
+        ),
+        ("secrets", plain(&spec.secrets.join(", "))),
+        (
+            "devices",
+            devices_asked(spec) + if run.simulated { " (simulated)" } else { "" },
+        ),
+        (
+            "time limit",
+            spec.time_limit_ms.map(duration_ms).unwrap_or_default(),
+        ),
+        ("cut off", on_disconnect(spec)),
+        ("submitted", moment(run.submitted_us)),
+        ("took", run_duration(run, now_us)),
+        ("GPU hours", gpu_hours(run.gpu_us)),
+        ("cost", money(run.cost_micro, &run.currency)),
+    ])
+}
+
+fn attempt_text(attempt: &AttemptView, now_us: u64) -> String {
+    let took = attempt
+        .started_us
+        .map(|start| duration(attempt.ended_us.unwrap_or(now_us).saturating_sub(start)));
+    let end = attempt
+        .end
+        .as_deref()
+        .map(|end| format!(": {}", plain(end)))
+        .unwrap_or_default();
+    let mut text = format!("\nattempt {}  {}{end}", attempt.number, attempt.state);
+    if let Some(took) = took {
+        text.push_str(&format!("  {took}"));
+    }
+    if let Some(at_us) = attempt.checkpointed_us {
+        let ago = duration(now_us.saturating_sub(at_us));
+        text.push_str(&format!("  checkpoint {ago} ago"));
+    }
+    text.push('\n');
+    for (rank, member) in attempt.members.iter().enumerate() {
+        let held: Vec<String> = member.devices.iter().map(grant).collect();
+        let held = if held.is_empty() {
+            "no device".to_owned()
+        } else {
+            held.join(", ")
+        };
+        text.push_str(&format!(
+            "  member {rank} on {}  {}  {held}\n",
+            plain(&member.node),
+            member.state
+        ));
+        if let Some(enforcement) = &member.enforcement {
+            text.push_str(&format!("    {}\n", plain(enforcement)));
+        }
+    }
+    text
+}
+
+/// A granted share, in words.
+pub fn grant(grant: &GrantView) -> String {
+    let part = if grant.share_milli == 1000 {
+        String::new()
+    } else {
+        format!("{} of ", milli(u64::from(grant.share_milli)))
+    };
+    let simulated = if grant.simulated { " (simulated)" } else { "" };
+    format!(
+        "{part}{} #{}, {}{simulated}",
+        plain(&grant.model),
+        grant.index,
+        memory(grant.memory_mib)
+    )
+}
+
+fn tracked_text(tracked: &TrackedRun, shows_error: bool, paint: Paint) -> String {
+    let mut text = String::new();
+    if let Some(progress) = &tracked.progress {
+        text.push_str(&format!(
+            "\nprogress  {} of {}\n",
+            progress.done, progress.total
+        ));
+    }
+    if !tracked.params.is_empty() {
+        let rows = tracked
+            .params
+            .iter()
+            .map(|(key, value)| vec![plain(key), scalar(value)])
+            .collect();
+        text.push_str(&format!(
+            "\n{}",
+            ranked_table(&[("parameter", 0), ("value", 0)], rows, paint)
+        ));
+    }
+    if !tracked.metrics.is_empty() {
+        let rows = tracked
+            .metrics
+            .iter()
+            .map(|(key, latest)| {
+                vec![
+                    plain(key),
+                    metric(latest.value),
+                    latest.step.to_string(),
+                    latest.count.to_string(),
+                ]
+            })
+            .collect();
+        text.push_str(&format!(
+            "\n{}",
+            table(&["metric", "latest", "step", "points"], rows, paint)
+        ));
+    }
+    for version in &tracked.models {
+        text.push_str(&format!(
+            "\nmodel  {} version {} ({})\n",
+            plain(&version.name),
+            version.version,
+            plain(&version.framework)
+        ));
+    }
+    if !tracked.artifacts.is_empty() {
+        text.push_str(&format!("\n{}", artifacts(&tracked.artifacts, paint)));
+    }
+    // With several ranks, this may be the timeout of one that did not fail first.
+    if let Some(error) = tracked.error.as_ref().filter(|_| shows_error) {
+        let lines: Vec<String> = error.lines().map(plain).collect();
+        text.push_str(&format!("\nerror\n{}", indented(&lines.join("\n"))));
+    }
+    text
+}
+
+fn scalar(value: &serde_json::Value) -> String {
+    plain(
+        &value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned),
+    )
+}
+
+/// Files with their sizes.
+pub fn artifacts(files: &[ArtifactView], paint: Paint) -> String {
+    let rows = files
+        .iter()
+        .map(|file| {
+            vec![
+                plain(&file.path),
+                bytes(file.size_bytes),
+                file.sha256.chars().take(12).collect(),
+            ]
+        })
+        .collect();
+    table(&["file", "size", "sha256"], rows, paint)
+}
+
+/// `platform runs explain`.
+pub fn explanation(explanation: &Explanation, now_us: u64, paint: Paint) -> String {
+    let mut text = format!(
+        "{} {}: {}\n",
+        explanation.run,
+        paint.state(&explanation.state),
+        plain(&explanation.summary)
+    );
+    for reason in &explanation.reasons {
+        text.push_str(&format!("  {}\n", plain(reason)));
+    }
+    if let Some(seen) = &explanation.outlook {
+        text.push_str(&indented(&outlook(seen, now_us)));
+    } else if explanation.queue_ahead > 0 {
+        text.push_str(&format!(
+            "  {} ahead of it in its pool\n",
+            explanation.queue_ahead
+        ));
+    }
+    if let Some(hint) = &explanation.hint {
+        text.push_str(&format!("{} {}\n", paint.bold("hint:"), plain(hint)));
+    }
+    text
+}
+
+/// `platform runs compare`: one column a run.
+pub fn comparison(
+    compared: &[(Option<RunView>, Option<TrackedRun>)],
+    now_us: u64,
+    paint: Paint,
+) -> String {
+    let names: Vec<String> = compared
+        .iter()
+        .map(|(run, tracked)| {
+            run.as_ref()
+                .map(|run| run.id.clone())
+                .or_else(|| tracked.as_ref().map(|t| t.run.clone()))
+                .unwrap_or_default()
+        })
+        .collect();
+    let mut heading = vec![""];
+    heading.extend(names.iter().map(String::as_str));
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    let mut add = |name: &str, cells: Vec<String>| {
+        if cells.iter().any(|cell| !cell.is_empty()) {
+            let mut row = vec![name.to_owned()];
+            row.extend(cells);
+            rows.push(row);
+        }
+    };
+    let of_run = |show: &dyn Fn(&RunView) -> String| -> Vec<String> {
+        compared
+            .iter()
+            .map(|(run, _)| run.as_ref().map(show).unwrap_or_default())
+            .collect()
+    };
+    let of_tracked = |show: &dyn Fn(&TrackedRun) -> String| -> Vec<String> {
+        compared
+            .iter()
+            .map(|(_, tracked)| tracked.as_ref().map(show).unwrap_or_default())
+            .collect()
+    };
+    add(
+        "name",
+        compared
+            .iter()
+            .map(|(run, t)| {
+                run.as_ref()
+                    .map(|r| plain(&r.spec.name))
+                    .or_else(|| t.as_ref().map(|t| plain(&t.name)))
+                    .unwrap_or_default()
+            })
+            .collect(),
+    );
+    add("state", of_run(&|run| run.state.clone()));
+    add("devices", of_run(&|run| devices_asked(&run.spec)));
+    add("took", of_run(&|run| run_duration(run, now_us)));
+    add("cost", of_run(&|run| money(run.cost_micro, &run.currency)));
+    let params: BTreeSet<&String> = compared
+        .iter()
+        .filter_map(|(_, t)| t.as_ref())
+        .flat_map(|t| t.params.keys())
+        .collect();
+    for key in params {
+        add(
+            &plain(key),
+            of_tracked(&|t| t.params.get(key).map(scalar).unwrap_or_default()),
+        );
+    }
+    let metrics: BTreeSet<&String> = compared
+        .iter()
+        .filter_map(|(_, t)| t.as_ref())
+        .flat_map(|t| t.metrics.keys())
+        .collect();
+    for key in metrics.into_iter().filter(|key| is_own_metric(key)) {
+        add(
+            &plain(key),
+            of_tracked(&|t| {
+                t.metrics
+                    .get(key)
+                    .map(|latest| metric(latest.value))
+                    .unwrap_or_default()
+            }),
+        );
+    }
+    side_by_side(&heading, rows, paint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_that_was_stopped_and_waits_again_grows_no_older() {
+        let mut run = crate::tests::fixtures::run();
+        run.started_us = Some(60_000_000);
+        run.ended_us = None;
+        run.attempts[0].ended_us = Some(90_000_000);
+        assert_eq!(run_duration(&run, 900_000_000), duration(30_000_000));
+        run.attempts[0].ended_us = None;
+        assert_eq!(run_duration(&run, 900_000_000), duration(840_000_000));
+    }
+}

@@ -1,0 +1,46 @@
+//! What an ended run recorded and its nodes have not sent yet.
+
+use platform_proto::http::RunView;
+
+/// In words; empty: all of it is here.
+pub fn unsent(run: &RunView) -> String {
+    let on = |is_lost| {
+        let nodes = run.unsent.iter().filter(|one| one.is_lost == is_lost);
+        let mut names: Vec<&str> = nodes.map(|one| one.node.as_str()).collect();
+        names.dedup();
+        names.join(", ")
+    };
+    let (sending, lost) = (on(false), on(true));
+    let sending = (!sending.is_empty())
+        .then(|| format!("{sending} still sends files, metrics or logs of {}", run.id));
+    let lost = (!lost.is_empty()).then(|| {
+        format!(
+            "{lost} is lost, with files, metrics or logs of {}: they follow when it is back",
+            run.id
+        )
+    });
+    [sending, lost]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use platform_proto::http::UnsentView;
+
+    #[test]
+    fn who_still_sends_and_who_cannot_is_told_apart() {
+        let mut run = crate::tests::fixtures::run();
+        assert_eq!(unsent(&run), "");
+        run.unsent = [("node-1", false), ("node-2", true)]
+            .map(|(node, is_lost)| UnsentView {
+                node: node.to_owned(),
+                is_lost,
+            })
+            .to_vec();
+        insta::assert_snapshot!(unsent(&run), @"node-1 still sends files, metrics or logs of run-17; node-2 is lost, with files, metrics or logs of run-17: they follow when it is back");
+    }
+}

@@ -1,0 +1,102 @@
+//! What a run was asked to be, in words: its command, devices, pools and tags.
+
+use cli_output::amounts::{duration_ms, memory, milli};
+use cli_output::tables::plain;
+use platform_proto::http::RunSpec;
+use std::collections::BTreeMap;
+
+/// What a spec asks of devices, in words.
+pub fn devices_asked(spec: &RunSpec) -> String {
+    let model = spec
+        .gpu_model
+        .as_deref()
+        .map_or_else(|| "GPU".to_owned(), plain);
+    let devices = match (spec.gpu_share_milli, spec.gpus) {
+        (Some(share), _) => format!("{} of a {model}", milli(u64::from(share))),
+        (None, Some(0)) => "no GPU".to_owned(),
+        (None, Some(count)) => format!("{count} x {model}"),
+        (None, None) => "default".to_owned(),
+    };
+    let cap = match spec.gpu_memory_mib {
+        Some(mib) if spec.gpus != Some(0) => format!(", {} each", memory(mib)),
+        _ => String::new(),
+    };
+    let nodes = if spec.nodes > 1 {
+        format!(" on each of {} nodes", spec.nodes)
+    } else {
+        String::new()
+    };
+    format!("{devices}{cap}{nodes}")
+}
+
+/// Tags as they are typed.
+pub fn tags(tags: &BTreeMap<String, String>) -> String {
+    let pairs: Vec<String> = tags
+        .iter()
+        .map(|(key, value)| format!("{}={}", plain(key), plain(value)))
+        .collect();
+    pairs.join(" ")
+}
+
+/// Marks devices that are no real ones.
+pub fn mark(simulated: bool) -> &'static str {
+    if simulated { "simulated" } else { "" }
+}
+
+/// What becomes of it when its node is cut off, unless it is the usual.
+pub fn on_disconnect(spec: &RunSpec) -> String {
+    let Some(asked) = &spec.on_disconnect else {
+        return String::new();
+    };
+    match (asked.mode.as_str(), asked.wait_ms) {
+        ("fence", _) => String::new(),
+        ("keep", _) => "it goes on there, and starts nowhere else".to_owned(),
+        ("wait", Some(ms)) => format!(
+            "it starts there again, or elsewhere after {}",
+            duration_ms(ms)
+        ),
+        (other, _) => plain(other),
+    }
+}
+
+/// A command as one would type it.
+pub fn command_line(command: &[String]) -> String {
+    let quoted: Vec<String> = command
+        .iter()
+        .map(|part| {
+            let plain = !part.is_empty()
+                && part
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "-_./=:,+@%".contains(c));
+            if plain {
+                part.clone()
+            } else {
+                format!("'{}'", part.replace('\'', r"'\''"))
+            }
+        })
+        .collect();
+    quoted.join(" ")
+}
+
+/// A priority as people read it: `high (50)`, or empty for the usual one.
+pub fn shown(priority: i32, class: Option<&str>) -> String {
+    match class {
+        None if priority == 0 => String::new(),
+        None => priority.to_string(),
+        Some("normal") if priority == 0 => String::new(),
+        Some(class) => format!("{class} ({priority})"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usual_priority_is_not_worth_a_word() {
+        assert_eq!(shown(0, None), "");
+        assert_eq!(shown(0, Some("normal")), "");
+        assert_eq!(shown(7, None), "7");
+        assert_eq!(shown(50, Some("high")), "high (50)");
+    }
+}

@@ -1,0 +1,207 @@
+//! A run's checkpoints, outputs, provenance and first failure.
+
+use cli_output::amounts::{bytes, moment};
+use cli_output::tables::plain;
+use platform_proto::http::{
+    CheckpointView, GitRevision, OutputGroup, OutputReport, OutputStatus, RunView, TrackedRun,
+};
+use std::collections::BTreeSet;
+
+const MAX_NAMES: usize = 5;
+
+fn names(paths: &[String], count: u64) -> String {
+    let shown = &paths[..paths.len().min(MAX_NAMES)];
+    match count.saturating_sub(shown.len() as u64) {
+        0 => plain(&shown.join(", ")),
+        more => format!("{} and {more} more", plain(&shown.join(", "))),
+    }
+}
+
+/// The retained checkpoints, one per line.
+pub fn checkpoints(tracked: &TrackedRun) -> String {
+    let line = |checkpoint: &CheckpointView| {
+        let step = checkpoint
+            .step
+            .map(|step| format!("step {step}, "))
+            .unwrap_or_default();
+        let paths = names(&checkpoint.paths, checkpoint.paths.len() as u64);
+        format!(
+            "{step}saved {}: {paths} ({})\n",
+            moment(checkpoint.saved_us),
+            bytes(checkpoint.size_bytes)
+        )
+    };
+    tracked.checkpoints.iter().map(line).collect()
+}
+
+/// What an attempt started from, unless it is a plain first one.
+pub fn resumed(tracked: &TrackedRun, attempt: u32) -> Option<String> {
+    let resume = tracked
+        .resumes
+        .iter()
+        .find(|resume| resume.attempt == attempt)?;
+    Some(plain(&resume.describe(moment)))
+}
+
+/// What became of the files that a run wrote. Of earlier attempts only the files that are not artifacts are named.
+pub fn outputs(tracked: &TrackedRun, now_us: u64) -> String {
+    let last = tracked.outputs.last().map(|report| report.attempt);
+    let mut lines = output_lines(tracked, now_us, |report, status| {
+        Some(report.attempt) == last || status != OutputStatus::Stored
+    });
+    let mut seen = BTreeSet::new();
+    lines.retain(|line| seen.insert(line.clone()));
+    lines.join("\n")
+}
+
+/// The outputs that are still on a node or under another path, for commands that would otherwise seem to show all files.
+pub fn held_outputs(tracked: &TrackedRun, now_us: u64) -> Vec<String> {
+    output_lines(tracked, now_us, |_, status| {
+        matches!(
+            status,
+            OutputStatus::OverLimit | OutputStatus::Secret | OutputStatus::Failed
+        )
+    })
+}
+
+fn output_lines(
+    tracked: &TrackedRun,
+    now_us: u64,
+    is_shown: impl Fn(&OutputReport, OutputStatus) -> bool,
+) -> Vec<String> {
+    let groups = tracked
+        .outputs
+        .iter()
+        .flat_map(|report| report.groups.iter().map(move |group| (report, group)));
+    groups
+        .filter(|(report, group)| is_shown(report, group.status))
+        .map(|(report, group)| output_group(&tracked.run, report, group, now_us))
+        .chain(displaced_outputs(tracked))
+        .collect()
+}
+
+/// The last attempt's outputs whose paths belong to artifacts that the script logged with other content.
+fn displaced_outputs(tracked: &TrackedRun) -> Option<String> {
+    let folder = format!("attempt-{}/", tracked.outputs.last()?.attempt);
+    let all: BTreeSet<&str> = tracked
+        .artifacts
+        .iter()
+        .map(|file| file.path.as_str())
+        .collect();
+    let displaced = all
+        .iter()
+        .filter_map(|path| path.strip_prefix(&folder))
+        .filter(|path| all.contains(path));
+    let paths: Vec<String> = displaced.map(str::to_owned).collect();
+    let names = names(&paths, paths.len() as u64);
+    (!paths.is_empty())
+        .then(|| format!("changed after logging: {names}\n  the final version is in {folder}"))
+}
+
+fn output_group(run: &str, report: &OutputReport, group: &OutputGroup, now_us: u64) -> String {
+    let names = names(&group.largest, group.count);
+    let files = format!("{names} ({})", bytes(group.size_bytes));
+    let (node, until_us) = (plain(&report.node), report.held_until_us.unwrap_or(0));
+    let held = |what: &str, next: &str| match &report.error {
+        Some(error) => format!("{what}: {files}\n  not on {node}: {}", plain(error)),
+        None if until_us < now_us => format!(
+            "{what}: {files}\n  deleted from {node} at {}",
+            moment(until_us)
+        ),
+        None => format!(
+            "{what}: {files}\n  on {node} until {}; {next}",
+            moment(until_us)
+        ),
+    };
+    let by_administrator = "an administrator can copy them";
+    match group.status {
+        OutputStatus::Stored if report.member == 0 => format!("kept: {files}"),
+        OutputStatus::Stored => format!("kept in node-{}/: {files}", report.member),
+        OutputStatus::OverLimit => held(
+            "over the limit",
+            &format!("fetch them with:\n  platform artifacts download {run} --from-node"),
+        ),
+        OutputStatus::Secret => held("not an artifact, may contain a secret", by_administrator),
+        OutputStatus::Failed => held("could not be uploaded", by_administrator),
+        OutputStatus::Ignored => {
+            format!("not kept (cache, credentials or .platformignore): {names}")
+        }
+        OutputStatus::NotAFile => format!("not kept (link or special file): {names}"),
+        OutputStatus::Discarded => format!("not kept (--no-keep): {files}"),
+        OutputStatus::Missing => format!("not found (--keep): {names}"),
+    }
+}
+
+/// The rank whose error made the run fail, and that error.
+pub fn first_failure(run: &RunView, tracked: &TrackedRun) -> Option<String> {
+    let failure = tracked
+        .first_failure
+        .as_ref()
+        .filter(|_| run.state == "failed")?;
+    let attempt = run
+        .attempts
+        .last()
+        .filter(|attempt| attempt.number == failure.attempt)?;
+    // A rank that only noticed the platform's stop, or the loss of a node, explains nothing.
+    if failure.secondary && attempt.end_kind.as_deref() != Some("exited") {
+        return None;
+    }
+    let node = plain(&attempt.members.get(failure.member as usize)?.node);
+    let rank = failure
+        .rank
+        .map_or_else(|| "a process".to_owned(), |rank| format!("rank {rank}"));
+    let lines: Vec<String> = failure.message.trim_end().lines().map(plain).collect();
+    let tail = lines[lines.len().saturating_sub(8)..].join("\n");
+    Some(format!(
+        "{rank} on {node} (platform logs {} --member {})\n{tail}",
+        run.id, failure.member
+    ))
+}
+
+/// Commit, branch and remote.
+pub fn git_revision(git: &GitRevision) -> String {
+    let commit: String = git.commit.chars().take(12).collect();
+    let branch = git
+        .branch
+        .as_ref()
+        .map(|branch| format!(" on {branch}"))
+        .unwrap_or_default();
+    let dirty = if git.dirty { ", dirty" } else { "" };
+    format!(
+        "{}\n{}",
+        plain(&format!("{commit}{branch}{dirty}")),
+        plain(git.remote.as_deref().unwrap_or_default())
+    )
+}
+
+/// The rows of `runs show`.
+pub(crate) fn details(
+    run: Option<&RunView>,
+    tracked: Option<&TrackedRun>,
+    now_us: u64,
+) -> Vec<(&'static str, String)> {
+    let provenance = tracked.and_then(|tracked| tracked.provenance.as_ref());
+    let git = run
+        .and_then(|run| run.spec.launch.git.as_deref())
+        .or_else(|| provenance?.git.as_ref());
+    let packages = provenance
+        .map(|provenance| provenance.packages.len())
+        .filter(|count| *count > 0);
+    let rows = [
+        (
+            "first failure",
+            run.zip(tracked)
+                .and_then(|(run, tracked)| first_failure(run, tracked)),
+        ),
+        ("checkpoints", tracked.map(checkpoints)),
+        ("outputs", tracked.map(|tracked| outputs(tracked, now_us))),
+        ("git", git.map(git_revision)),
+        (
+            "packages",
+            packages.map(|count| format!("{count} recorded; --json lists their versions")),
+        ),
+    ];
+    rows.into_iter()
+        .filter_map(|(name, text)| Some((name, text?)))
+        .collect()
+}

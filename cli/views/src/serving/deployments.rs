@@ -1,0 +1,528 @@
+//! Deployments as text: what is served where, and the stages of a release on its way there.
+
+use cli_output::Paint;
+use cli_output::amounts::{ago, duration, memory, metric, milli, moment};
+use cli_output::tables::{pairs, plain, ranked_table, table};
+use platform_proto::http::{
+    ApprovalList, ApprovalView, DeploymentList, DeploymentView, MetricLatest, ModelView,
+    ReleaseView, TrafficHistory,
+};
+use std::collections::BTreeMap;
+
+/// The widest title of a stage.
+const TITLE_WIDTH: usize = 24;
+
+/// One stage of a release, as `platform deploy` shows it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Stage {
+    /// What is done.
+    pub title: &'static str,
+    /// How long it took, or has taken.
+    pub took_us: u64,
+    /// How long it takes usually, where that is known.
+    pub usual: Option<(u64, u32)>,
+    /// Whether it is over.
+    pub is_over: bool,
+    /// What came of it, or what is done just now.
+    pub words: String,
+}
+
+/// `platform deployments list`.
+pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
+    if list.deployments.is_empty() {
+        return "nothing is deployed; begin with `platform deploy NAME`\n".to_owned();
+    }
+    let rows = list
+        .deployments
+        .iter()
+        .map(|deployment| {
+            let served = deployment
+                .releases
+                .iter()
+                .find(|release| Some(release.version) == deployment.production)
+                .or_else(|| deployment.releases.first());
+            let version = |version: u64| format!("v{version}");
+            vec![
+                plain(&deployment.model),
+                deployment.production.map(version).unwrap_or_default(),
+                served
+                    .map(|release| release.state.clone())
+                    .unwrap_or_default(),
+                served.map(replicas).unwrap_or_default(),
+                plain(&deployment.tenant),
+                deployment.url.as_deref().map(plain).unwrap_or_default(),
+            ]
+        })
+        .collect();
+    let heading = [
+        ("model", 0),
+        ("production", 2),
+        ("state", 1),
+        ("replicas", 3),
+        ("tenant", 5),
+        ("url", 4),
+    ];
+    ranked_table(&heading, rows, paint)
+}
+
+/// `platform deployments traffic`.
+pub fn traffic(history: &TrafficHistory, paint: Paint) -> String {
+    if history.minutes.is_empty() {
+        return "nobody asked it then; each minute is known when it is over\n".to_owned();
+    }
+    let rows = history.minutes.iter().map(|minute| {
+        vec![
+            moment(minute.from_us),
+            format!("v{}", minute.version),
+            minute.requests.to_string(),
+            minute.errors.to_string(),
+            format!("{:.1} ms", minute.p50_ms),
+            format!("{:.1} ms", minute.p99_ms),
+        ]
+    });
+    let heading = ["from", "version", "requests", "errors", "p50", "p99"];
+    table(&heading, rows.collect(), paint)
+}
+
+fn replicas(release: &ReleaseView) -> String {
+    format!("{}/{}", release.ready, release.replicas)
+}
+
+/// `platform deployments show`.
+pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> String {
+    let mut text = pairs(&[
+        ("model", plain(&deployment.model)),
+        ("tenant", plain(&deployment.tenant)),
+        (
+            "production",
+            deployment
+                .production
+                .map_or_else(|| "nothing".to_owned(), |version| format!("v{version}")),
+        ),
+        (
+            "url",
+            deployment.url.as_deref().map(plain).unwrap_or_default(),
+        ),
+    ]);
+    let rows = deployment
+        .releases
+        .iter()
+        .map(|release| {
+            vec![
+                format!("v{}", release.version),
+                release.state.clone(),
+                replicas(release),
+                format!("{} %", release.weight_percent),
+                each(release),
+                plain(&release.user),
+                match release.requested_us {
+                    0 => String::new(),
+                    at_us => ago(at_us, now_us),
+                },
+                release.runs.join(" "),
+            ]
+        })
+        .collect();
+    let heading = [
+        ("release", 0),
+        ("state", 1),
+        ("replicas", 2),
+        ("requests", 3),
+        ("per replica", 5),
+        ("by", 6),
+        ("since", 4),
+        ("runs", 7),
+    ];
+    text.push('\n');
+    text.push_str(&ranked_table(&heading, rows, paint));
+    for release in &deployment.releases {
+        text.push_str(&notes(release));
+    }
+    text
+}
+
+/// What each replica has.
+fn each(release: &ReleaseView) -> String {
+    let mut parts = Vec::new();
+    parts.extend(
+        release
+            .gpus
+            .filter(|gpus| *gpus > 0)
+            .map(|gpus| format!("{gpus} GPU")),
+    );
+    parts.extend(release.cpu_milli.map(|cpu| format!("{} CPU", milli(cpu))));
+    parts.extend(release.memory_mib.map(memory));
+    parts.join(" ")
+}
+
+/// What wants more words than a column has.
+fn notes(release: &ReleaseView) -> String {
+    let version = release.version;
+    let mut text = String::new();
+    let mut note = |words: String| text.push_str(&format!("v{version}: {words}\n"));
+    if let Some(detail) = &release.detail {
+        note(plain(detail));
+    }
+    if release.shadow_percent > 0 {
+        note(format!(
+            "sees copies of {} % of what production is asked; compare them with: platform deployments traffic NAME",
+            release.shadow_percent
+        ));
+    }
+    if !release.drifted.is_empty() {
+        note(format!(
+            "{} moved away from its training; see how far with: platform deployments drift NAME",
+            plain(&release.drifted.join(", "))
+        ));
+    }
+    if let Some(image) = &release.image {
+        note(format!("in containers, on {}", plain(image)));
+    }
+    for left in &release.overrides {
+        note(format!(
+            "{}: {} instead of {}",
+            plain(&left.key),
+            plain(&left.after),
+            plain(&left.before)
+        ));
+    }
+    if let Some(reason) = &release.reason {
+        note(format!("reason: {}", plain(reason)));
+    }
+    if release.paused {
+        note("paused; let it go on with `platform deployments resume`".to_owned());
+    }
+    text
+}
+
+/// `platform deployments history`.
+pub fn release_history(deployment: &DeploymentView, paint: Paint) -> String {
+    let mut steps: Vec<((u64, usize), Vec<String>)> = Vec::new();
+    for release in &deployment.releases {
+        for (at, step) in release.steps.iter().enumerate() {
+            let next = release.steps.get(at + 1);
+            let state = match step.canary_percent {
+                Some(percent) => format!("{} {percent} %", step.state),
+                None => step.state.clone(),
+            };
+            let lasted = next.map(|next| duration(next.at_us.saturating_sub(step.at_us)));
+            let words = release.detail.as_deref().filter(|_| step.state == "failed");
+            let row = vec![
+                moment(step.at_us),
+                format!("v{}", release.version),
+                state,
+                lasted.unwrap_or_default(),
+                plain(&release.user),
+                words.map(plain).unwrap_or_default(),
+            ];
+            // Several steps may come at one moment.
+            steps.push(((step.at_us, at), row));
+        }
+    }
+    steps.sort_by_key(|(moment, _)| std::cmp::Reverse(*moment));
+    let rows = steps.into_iter().map(|(_, row)| row).collect();
+    ranked_table(
+        &[
+            ("when", 0),
+            ("release", 1),
+            ("state", 2),
+            ("duration", 5),
+            ("by", 4),
+            ("reason", 3),
+        ],
+        rows,
+        paint,
+    )
+}
+
+/// What kind of model it is, and by which versions it was saved; `None` where the registry does not say.
+pub fn model_kind(model: &ModelView, version: u64) -> Option<String> {
+    let found = model.versions.iter().find(|one| one.version == version)?;
+    let versions: Vec<String> = found.manifest["versions"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter_map(|(package, version)| {
+            Some(format!("{} {}", plain(package), plain(version.as_str()?)))
+        })
+        .take(3)
+        .collect();
+    let recorded = match versions.as_slice() {
+        [] => String::new(),
+        versions => format!("   (recorded at save: {})", versions.join(", ")),
+    };
+    Some(format!(
+        "{:TITLE_WIDTH$} {}{recorded}\n",
+        "Model type",
+        plain(&found.framework)
+    ))
+}
+
+/// The stages of a release up to now, the one under way last.
+pub fn stages(
+    release: &ReleaseView,
+    measured: &BTreeMap<String, MetricLatest>,
+    now_us: u64,
+) -> Vec<Stage> {
+    let entered = |states: &[&str]| {
+        let step = release
+            .steps
+            .iter()
+            .find(|step| states.contains(&step.state.as_str()));
+        step.map(|step| step.at_us)
+    };
+    let ended = entered(&["failed", "retiring", "retired"]);
+    let starting = entered(&["starting"]);
+    let staged = entered(&["staged"]);
+    let mut stages = Vec::new();
+    let mut add =
+        |title, from: Option<u64>, to: Option<u64>, usual: Option<&str>, words: String| {
+            let Some(from_us) = from else { return };
+            let to = to.or(ended);
+            stages.push(Stage {
+                title,
+                took_us: to.unwrap_or(now_us).saturating_sub(from_us),
+                usual: usual.and_then(|state| usually(release, state)),
+                is_over: to.is_some(),
+                words,
+            });
+        };
+    let doing = |state: &str| match &release.detail {
+        Some(detail) if release.state == state => plain(detail),
+        _ => String::new(),
+    };
+    let validating = entered(&["validating"]);
+    let built = release.validation_started_us;
+    let built_at = validating.and(built.or(starting));
+    add(
+        "Building environment",
+        validating,
+        built_at,
+        None,
+        match built_at {
+            None => doing("validating"),
+            Some(_) => String::new(),
+        },
+    );
+    add(
+        "Running validation",
+        validating.and(built),
+        starting,
+        Some("validating"),
+        if starting.is_some() {
+            validated(release, measured)
+        } else {
+            String::new()
+        },
+    );
+    let ready = format!("{} of {} replicas ready", release.ready, release.replicas);
+    add(
+        "Deploying to staging",
+        starting,
+        staged,
+        Some("starting"),
+        match doing("starting") {
+            doing if doing.is_empty() || staged.is_some() => ready,
+            doing => format!("{ready} · {doing}"),
+        },
+    );
+    let weights: Vec<String> = release
+        .steps
+        .iter()
+        .filter_map(|step| Some(format!("{} %", step.canary_percent?)))
+        .collect();
+    let serving = entered(&["serving"]);
+    if release.goal == "production" {
+        let is_at_once = weights.is_empty();
+        let mut all = weights;
+        all.extend(serving.map(|_| "100 %".to_owned()));
+        add(
+            "Promoting to production",
+            staged,
+            serving,
+            None,
+            match all.len() {
+                0 => String::new(),
+                _ if is_at_once => "all requests at once".to_owned(),
+                _ => format!(
+                    "canary {}{}",
+                    all.join(" → "),
+                    match doing("promoting") {
+                        doing if doing.is_empty() => doing,
+                        doing => format!(" · {doing}"),
+                    }
+                ),
+            },
+        );
+    }
+    stages
+}
+
+fn usually(release: &ReleaseView, state: &str) -> Option<(u64, u32)> {
+    let usual = release.usual.iter().find(|one| one.state == state)?;
+    Some((usual.median_ms * 1000, usual.count))
+}
+
+/// What the run that tried a model has found.
+fn validated(release: &ReleaseView, measured: &BTreeMap<String, MetricLatest>) -> String {
+    let value = |key: &str| measured.get(key).map(|latest| latest.value);
+    let mut parts = Vec::new();
+    if let Some(found) = release.metric.value {
+        let needed = &release.metric.needed;
+        let asked = needed.split(['<', '>']).next();
+        let other = release.metric.measured.as_deref();
+        let other = other.filter(|name| asked != Some(name));
+        let name = other.map_or_else(String::new, |name| format!("{} ", plain(name)));
+        parts.push(format!("{} ({name}{})", plain(needed), metric(found)));
+    }
+    if let Some(latency_ms) = value("latency_p99_ms") {
+        parts.push(format!("latency p99 {} ms", metric(latency_ms)));
+    }
+    if let (Some(passed), Some(total)) = (value("tests_passed"), value("tests_total"))
+        && total > 0.0
+    {
+        parts.push(format!("{} of {} tests", metric(passed), metric(total)));
+    }
+    parts.join(" · ")
+}
+
+/// A stage on one line.
+pub fn stage_line(stage: &Stage) -> String {
+    let seconds = stage.took_us / 1_000_000;
+    let usual = match stage.usual.filter(|_| !stage.is_over) {
+        Some((median_us, count)) => {
+            let seconds = median_us / 1_000_000;
+            format!(
+                "   (median of the last {count}: {}:{:02})",
+                seconds / 60,
+                seconds % 60
+            )
+        }
+        None => String::new(),
+    };
+    let words = match stage.words.as_str() {
+        "" => String::new(),
+        words => format!("   {words}"),
+    };
+    let line = format!(
+        "{:TITLE_WIDTH$} {}:{:02}{usual}{words}",
+        stage.title,
+        seconds / 60,
+        seconds % 60
+    );
+    format!("{}\n", line.trim_end())
+}
+
+/// The last words of `platform deploy`.
+pub fn deployed(deployment: &DeploymentView, release: &ReleaseView, paint: Paint) -> String {
+    let name = plain(&deployment.model);
+    let version = release.version;
+    let Some(url) = &release.url else {
+        return format!(
+            "{name} v{version} is {}; no gateway has told of itself yet: platform deployments show {name}\n",
+            release.state
+        );
+    };
+    if release.paused {
+        return format!(
+            "{name} v{version} is {} with {} % of the requests, and paused; let it go on with: platform deployments \
+             resume {name}\n",
+            release.state, release.weight_percent
+        );
+    }
+    let mut text = format!("{} {}\n", paint.bold("✓ Deployed at:"), plain(url));
+    if release.state == "serving" {
+        text.push_str(&format!("ask it with: platform predict {name} ROWS\n"));
+    } else {
+        text.push_str(&format!(
+            "ask it with: platform predict {name} --version {version} ROWS; into production with: platform \
+             deployments promote {name}\n"
+        ));
+    }
+    text
+}
+
+/// `platform approvals list`.
+pub fn approvals(list: &ApprovalList, now_us: u64, paint: Paint) -> String {
+    if list.approvals.is_empty() {
+        return "nothing needs a second person\n".to_owned();
+    }
+    let rows = list
+        .approvals
+        .iter()
+        .map(|one| {
+            vec![
+                format!("{}/v{}", plain(&one.model), one.version),
+                one.state.clone(),
+                plain(&one.user),
+                plain(&one.needed_for.join("; ")),
+                one.by.as_deref().map(plain).unwrap_or_default(),
+                until(one, now_us),
+            ]
+        })
+        .collect();
+    let heading = [
+        "release",
+        "state",
+        "requested by",
+        "needed for",
+        "decided by",
+        "expires in",
+    ];
+    table(&heading, rows, paint)
+}
+
+fn until(approval: &ApprovalView, now_us: u64) -> String {
+    match approval.state.as_str() {
+        "awaited" => duration(approval.expires_us.saturating_sub(now_us)),
+        _ => String::new(),
+    }
+}
+
+/// `platform approvals show`.
+pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: u64) -> String {
+    let of_release = |read: fn(&ReleaseView) -> String| release.map(read).unwrap_or_default();
+    pairs(&[
+        (
+            "release",
+            format!("{}/v{}", plain(&approval.model), approval.version),
+        ),
+        ("state", approval.state.clone()),
+        ("asked by", plain(&approval.user)),
+        ("needed for", plain(&approval.needed_for.join("\n"))),
+        (
+            "reason",
+            of_release(|release| release.reason.as_deref().map(plain).unwrap_or_default()),
+        ),
+        ("goes to", of_release(|release| release.goal.clone())),
+        (
+            "replicas",
+            of_release(|release| release.replicas.to_string()),
+        ),
+        ("each", of_release(each)),
+        (
+            "overrides",
+            of_release(|release| {
+                let left = release.overrides.iter();
+                let lines = left.map(|one| {
+                    format!(
+                        "{}: {} → {}",
+                        plain(&one.key),
+                        plain(&one.before),
+                        plain(&one.after)
+                    )
+                });
+                lines.collect::<Vec<_>>().join("\n")
+            }),
+        ),
+        (
+            "answered by",
+            approval.by.as_deref().map(plain).unwrap_or_default(),
+        ),
+        (
+            "their reason",
+            approval.reason.as_deref().map(plain).unwrap_or_default(),
+        ),
+        ("ends in", until(approval, now_us)),
+    ])
+}

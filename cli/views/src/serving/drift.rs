@@ -1,0 +1,114 @@
+//! How far the columns of a served model have moved, as a table and as a page to send to somebody.
+
+use cli_output::Paint;
+use cli_output::amounts::metric;
+use cli_output::tables::{markup, plain, ranked_table};
+use serde::Serialize;
+use std::fmt::Write as _;
+
+/// How far the columns of one release have moved.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Drift {
+    /// Model.
+    pub model: String,
+    /// Its version.
+    pub version: u64,
+    /// Its columns, what has moved most first.
+    pub columns: Vec<ColumnDrift>,
+}
+
+/// How far one column has moved, where it has moved most.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct ColumnDrift {
+    /// Column of the inputs, or an answer.
+    pub column: String,
+    /// Population stability index.
+    pub psi: f64,
+    /// The test that fits the number of rows.
+    pub test: Option<&'static str>,
+    /// What it found: how likely as much is by chance, or a distance.
+    pub figure: Option<f64>,
+    /// `steady`, `watch` or `moved`.
+    pub verdict: &'static str,
+    /// Replica that measured it.
+    pub run: String,
+    /// When.
+    pub at_us: u64,
+}
+
+const HEADING: [&str; 4] = ["column", "PSI", "test", "verdict"];
+
+/// What it takes to know more, while nothing is known.
+const NOTHING: &str = "nothing is measured yet: it takes a model that was registered with reference=, and 200 rows \
+                       that were asked since";
+
+/// The look of the page: it must stand alone, also where no network is.
+const STYLE: &str = "body{font:16px/1.5 system-ui,sans-serif;margin:3rem auto;max-width:50rem;padding:0 1rem;\
+color:#222;background:#fff}table{border-collapse:collapse;width:100%}th,td{text-align:left;padding:.4rem .8rem \
+.4rem 0;border-bottom:1px solid #ddd}.moved{color:#b00020;font-weight:600}.watch{color:#8a5a00}.steady{color:#2e6b34}";
+
+/// `platform deployments drift`.
+pub fn drift(drift: &Drift, paint: Paint) -> String {
+    if drift.columns.is_empty() {
+        return format!("{NOTHING}\n");
+    }
+    let rows = drift.columns.iter().map(|column| cells(column).to_vec());
+    let heading: Vec<_> = HEADING.into_iter().zip([0, 2, 3, 1]).collect();
+    ranked_table(&heading, rows.collect(), paint)
+}
+
+fn cells(column: &ColumnDrift) -> [String; 4] {
+    let test = column
+        .test
+        .zip(column.figure)
+        .map(|(test, figure)| match test {
+            "kolmogorov_smirnov" => format!("Kolmogorov-Smirnov {}", likelihood(figure)),
+            "chi_squared" => format!("chi-squared {}", likelihood(figure)),
+            "wasserstein" => format!("Wasserstein {}", metric(figure)),
+            _ => format!("Jensen-Shannon {}", metric(figure)),
+        });
+    [
+        plain(&column.column),
+        format!("{:.3}", column.psi),
+        test.unwrap_or_default(),
+        column.verdict.to_owned(),
+    ]
+}
+
+fn likelihood(figure: f64) -> String {
+    if figure < 0.001 {
+        "p < 0.001".to_owned()
+    } else {
+        format!("p {figure:.3}")
+    }
+}
+
+/// The same as a page of its own, without scripts.
+pub fn drift_page(drift: &Drift) -> String {
+    let title = format!("{} v{}", markup(&drift.model), drift.version);
+    let mut page = format!(
+        "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>Drift of {title}</title>\n\
+         <style>{STYLE}</style>\n<h1>Drift of {title}</h1>\n"
+    );
+    if drift.columns.is_empty() {
+        let _ = writeln!(page, "<p>{}", markup(NOTHING));
+        return page;
+    }
+    page.push_str(
+        "<p>What the model is asked and answers now, against what it was trained on. The population stability index \
+         (PSI) says how far a column has moved: below 0.1 it is steady, from 0.25 on it has moved.\n<table>\n<tr>",
+    );
+    for title in HEADING {
+        let _ = write!(page, "<th>{title}");
+    }
+    page.push('\n');
+    for column in &drift.columns {
+        let _ = write!(page, "<tr class=\"{}\">", column.verdict);
+        for cell in cells(column) {
+            let _ = write!(page, "<td>{}", markup(&cell));
+        }
+        page.push('\n');
+    }
+    page.push_str("</table>\n");
+    page
+}

@@ -1,0 +1,73 @@
+//! How much of what the GPUs do is runs of the platform, as text.
+
+use cli_output::Paint;
+use cli_output::amounts::{gpu_hours, moment};
+use cli_output::tables::{csv_cell, pairs, plain, ranked_table};
+use platform_proto::http::AdoptionReport;
+
+/// "82%"; absent: nobody used anything.
+fn share(gpu_us: u64, off_platform_gpu_us: u64) -> Option<String> {
+    let all = gpu_us.saturating_add(off_platform_gpu_us);
+    (all > 0).then(|| format!("{:.0}%", gpu_us as f64 / all as f64 * 100.0))
+}
+
+/// `platform adoption`.
+pub fn adoption(report: &AdoptionReport, paint: Paint) -> String {
+    let earlier = share(report.earlier_gpu_us, report.earlier_off_platform_gpu_us);
+    let on_platform = match share(report.gpu_us, report.off_platform_gpu_us) {
+        Some(share) => format!("{share} of the GPU time"),
+        None => "no GPU was used".to_owned(),
+    };
+    let mut text = pairs(&[
+        ("on the platform", on_platform),
+        ("the time before", earlier.unwrap_or_default()),
+        ("runs", format!("{} GPU hours", gpu_hours(report.gpu_us))),
+        (
+            "beside them",
+            format!("{} GPU hours", gpu_hours(report.off_platform_gpu_us)),
+        ),
+        (
+            "people",
+            format!("{}, with {} runs", report.users, report.runs),
+        ),
+    ]);
+    if !report.off_platform.is_empty() {
+        let rows = report.off_platform.iter().map(|total| {
+            vec![
+                plain(&total.user),
+                plain(&total.command),
+                total.nodes.to_string(),
+                gpu_hours(total.gpu_us),
+            ]
+        });
+        let head = [("user", 0), ("command", 2), ("nodes", 3), ("GPU hours", 1)];
+        text.push_str(&format!(
+            "\noff-platform use\n{}",
+            ranked_table(&head, rows.collect(), paint)
+        ));
+    }
+    text.push_str(&format!(
+        "from {} to {}\n",
+        moment(report.since_us),
+        moment(report.until_us)
+    ));
+    if report.simulated {
+        text.push_str("some of the runs were on simulated devices\n");
+    }
+    text
+}
+
+/// `platform adoption --format csv`: exact figures, runs first; a header, RFC 4180 quoting.
+pub fn adoption_csv(report: &AdoptionReport) -> String {
+    let mut text = "use,user,command,gpu_us\r\n".to_owned();
+    text.push_str(&format!("runs,,,{}\r\n", report.gpu_us));
+    for total in &report.off_platform {
+        text.push_str(&format!(
+            "off-platform,{},{},{}\r\n",
+            csv_cell(&total.user),
+            csv_cell(&total.command),
+            total.gpu_us
+        ));
+    }
+    text
+}

@@ -1,0 +1,123 @@
+//! What is said of imported models, and of what differs between versions.
+
+use cli_output::Paint;
+use cli_output::amounts::bytes;
+use cli_output::tables::{pairs, plain, side_by_side};
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// What is said of an import, before or after it.
+#[derive(Debug, Serialize)]
+pub struct Told {
+    /// Model.
+    pub model: String,
+    /// The version that it became; absent: nothing was registered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// Framework.
+    pub framework: String,
+    /// What says so.
+    pub reason: String,
+    /// Class, where the files say it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub class: Option<String>,
+    /// What it needs to be loaded.
+    pub requirements: Vec<String>,
+    /// Number of files.
+    pub files: usize,
+    /// Their size.
+    pub size_bytes: u64,
+    /// What else it could have been.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<String>,
+    /// Modules that it imports and that nothing here is known to bring.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unknown_modules: Vec<String>,
+}
+
+/// What differs between two versions of a model.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct Differences {
+    /// Model.
+    pub model: String,
+    /// The two versions.
+    pub versions: [u64; 2],
+    /// Size of all files of each.
+    pub size_bytes: [u64; 2],
+    /// Fields of the manifest, by their names with those above them; null where one lacks it.
+    pub fields: BTreeMap<String, [Value; 2]>,
+    /// Files with other bytes.
+    pub files: BTreeMap<String, [Option<u64>; 2]>,
+}
+
+/// `platform models import`.
+pub fn imported(told: &Told) -> String {
+    let files = match told.files {
+        1 => "1 file".to_owned(),
+        many => format!("{many} files"),
+    };
+    let requirements: Vec<String> = told.requirements.iter().map(|line| plain(line)).collect();
+    let others: Vec<String> = told.others.iter().map(|other| plain(other)).collect();
+    let version = told.version.map(|version| format!(" version {version}"));
+    let unknown = match told.unknown_modules.as_slice() {
+        [] => String::new(),
+        modules => format!(
+            "{}: put their code into the folder, or their packages into a requirements.txt there",
+            plain(&modules.join(", "))
+        ),
+    };
+    pairs(&[
+        (
+            "model",
+            format!("{}{}", told.model, version.unwrap_or_default()),
+        ),
+        (
+            "framework",
+            format!("{}: {}", plain(&told.framework), plain(&told.reason)),
+        ),
+        (
+            "class",
+            told.class.as_deref().map(plain).unwrap_or_default(),
+        ),
+        ("needs", requirements.join(", ")),
+        ("not known", unknown),
+        ("size", format!("{}, {files}", bytes(told.size_bytes))),
+        ("also there", others.join("\n")),
+    ])
+}
+
+/// `platform models diff`.
+pub fn differences(differences: &Differences, paint: Paint) -> String {
+    let [first, second] = differences.versions;
+    if differences.fields.is_empty() && differences.files.is_empty() {
+        return format!(
+            "versions {first} and {second} of {} are the same\n",
+            plain(&differences.model)
+        );
+    }
+    let headings = [first, second].map(|version| format!("version {version}"));
+    let row = |name: &str, [first, second]: [String; 2]| vec![plain(name), first, second];
+    let fields = differences
+        .fields
+        .iter()
+        .map(|(name, values)| row(name, values.each_ref().map(shown)));
+    let files = differences.files.iter().map(|(path, sizes)| {
+        let mut sizes = sizes.map(|size| size.map(bytes).unwrap_or_default());
+        if sizes[0] == sizes[1] {
+            sizes[1].push_str(", other bytes");
+        }
+        row(path, sizes)
+    });
+    let size = row("size", differences.size_bytes.map(bytes));
+    let rows = fields.chain([size]).chain(files).collect();
+    side_by_side(&["", &headings[0], &headings[1]], rows, paint)
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => plain(text),
+        other => plain(&other.to_string()),
+    }
+}

@@ -1,0 +1,123 @@
+//! Runs with what they have recorded as columns: searches, and comparisons of many.
+
+use crate::is_own_metric;
+use cli_output::Paint;
+use cli_output::amounts::{ago, metric};
+use cli_output::tables::{plain, table_of_values};
+use platform_proto::http::TrackedRun;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Columns that nobody has asked for.
+const MOST_OTHERS: usize = 6;
+
+/// `platform runs list --where`, and `runs compare` of many. `asked` are fields as `metrics.loss` or `params.lr`, which come
+/// first; then parameters that differ, and metrics.
+pub fn found(runs: &[TrackedRun], asked: &[String], now_us: u64, paint: Paint) -> String {
+    if runs.is_empty() {
+        return "no run fits; see which metrics and parameters a run has with: platform runs show RUN\n".to_owned();
+    }
+    let mut fields: Vec<String> = Vec::new();
+    let known: BTreeSet<String> = runs.iter().flat_map(fields_of).collect();
+    fields.extend(asked.iter().filter(|field| known.contains(*field)).cloned());
+    let others = known
+        .iter()
+        .filter(|field| !asked.contains(field) && differs(runs, field));
+    // Parameters say what was tried, and metrics what came of it.
+    let (params, metrics): (Vec<&String>, Vec<&String>) =
+        others.partition(|field| field.starts_with("params."));
+    let others = params.into_iter().take(MOST_OTHERS / 2).chain(metrics);
+    fields.extend(others.take(MOST_OTHERS).cloned());
+
+    let mut heading = vec!["run", "name", "state"];
+    heading.extend(fields.iter().map(|field| short(field)));
+    heading.push("started");
+    let rows = runs.iter().map(|run| {
+        let state = match run.status.as_str() {
+            "unknown" => String::new(),
+            status => status.to_owned(),
+        };
+        let mut row = vec![run.run.clone(), plain(&run.name), state];
+        row.extend(fields.iter().map(|field| value(run, field)));
+        row.push(match run.started_us {
+            0 => String::new(),
+            started_us => ago(started_us, now_us),
+        });
+        row
+    });
+    table_of_values(&heading, rows.collect(), paint)
+}
+
+fn fields_of(run: &TrackedRun) -> impl Iterator<Item = String> {
+    let metrics = run.metrics.keys().filter(|key| is_own_metric(key));
+    let metrics = metrics.map(|key| format!("metrics.{key}"));
+    let params = run.params.keys().map(|key| format!("params.{key}"));
+    metrics.chain(params)
+}
+
+fn short(field: &str) -> &str {
+    field.split_once('.').map_or(field, |(_, name)| name)
+}
+
+fn value(run: &TrackedRun, field: &str) -> String {
+    match field.split_once('.') {
+        Some(("metrics", key)) => {
+            let latest = run.metrics.get(key);
+            latest.map_or_else(String::new, |latest| metric(latest.value))
+        }
+        Some(("params", key)) => match run.params.get(key) {
+            Some(serde_json::Value::String(text)) => plain(text),
+            Some(other) => other.to_string(),
+            None => String::new(),
+        },
+        _ => String::new(),
+    }
+}
+
+/// Whether runs can be told apart by it. Of a single run everything is shown.
+fn differs(runs: &[TrackedRun], field: &str) -> bool {
+    let values: BTreeSet<String> = runs.iter().map(|run| value(run, field)).collect();
+    runs.len() == 1 || values.len() > 1
+}
+
+/// The fields that a filter and an order name, in that order, without their quotes.
+pub fn fields_in(texts: &[Option<&str>]) -> Vec<String> {
+    let mut fields = BTreeMap::new();
+    for text in texts.iter().flatten() {
+        for group in ["metrics.", "params."] {
+            for (at, _) in text.match_indices(group) {
+                let rest = &text[at + group.len()..];
+                let name = match rest.chars().next() {
+                    Some(quote @ ('`' | '"')) => rest[1..].split(quote).next(),
+                    _ => rest
+                        .split(|letter: char| letter.is_whitespace() || ",=<>!".contains(letter))
+                        .next(),
+                };
+                let place = fields.len();
+                let field = format!("{group}{}", name.unwrap_or_default());
+                fields.entry(field).or_insert(place);
+            }
+        }
+    }
+    let mut fields: Vec<(usize, String)> =
+        fields.into_iter().map(|(field, at)| (at, field)).collect();
+    fields.sort();
+    fields.into_iter().map(|(_, field)| field).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_found_in_filters_and_orders() {
+        let texts = [
+            Some("metrics.`val loss`<0.3 and params.lr = '1' and tags.a = 'b'"),
+            Some("metrics.acc desc,params.lr"),
+            None,
+        ];
+        assert_eq!(
+            fields_in(&texts),
+            ["metrics.val loss", "params.lr", "metrics.acc"]
+        );
+    }
+}
