@@ -44,7 +44,7 @@ fn collect(
             .is_some_and(|ending| ending == "py" || ending == "typed")
         {
             // Files only: Cargo scans a watched folder recursively, so Python's caches would cause a rebuild. A new module
-            // is embedded when the file that imports it changes; a test in `cache::sdk` notices one that is missing.
+            // is embedded when the file that imports it changes; a test in `sdk.rs` notices one that is missing.
             println!("cargo:rerun-if-changed={}", path.display());
             files.push((name.display().to_string(), path));
         }

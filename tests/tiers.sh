@@ -15,8 +15,8 @@ DEFAULT_E2E=(
 # Tests of all other crates run in the default tier, except these: they need Docker, PostgreSQL or root.
 SYSTEM=(
   on_postgres
-  runtime::docker::tests::
-  runtime::docker::firewall::tests::
+  on_docker
+  network::firewall::tests::
   crashes::a_container_that_does_not_listen
   only_what_was_killed_and_cannot_end_hangs
 )

@@ -1,35 +1,26 @@
-//! The agent's shell: session, supervisor, runtimes and telemetry.
+//! The agent: supervisor, session with the coordinator, uploads, launcher and process runtime.
 //!
 //! One agent runs on each node. It is told what should run there and makes it so; it reports what is until
 //! the coordinator has heard it. Workloads outlive it. Architecture invariant: decisions are `agent-core`'s;
 //! protocol types stop at `session`; this crate and the coordinator never import each other.
 
-pub mod attempt;
-mod cache;
 mod checkpoints;
 mod config;
-pub mod confinement;
-mod crash;
-pub mod file_lock;
+mod critical_task;
 pub mod journal;
 pub mod launcher;
-mod machine;
 pub mod membership;
-pub mod mps;
 mod outputs;
+pub mod process;
 mod relay;
-pub mod runtime;
+pub mod sandbox;
+pub mod sdk;
 mod serving;
 mod session;
 mod start;
 mod supervisor;
-pub mod telemetry;
-pub mod text;
-mod visits;
-mod vital;
+mod system_metrics;
 
-pub use cache::{blobs, files, package, sdk};
-pub use machine::host;
 pub use start::run;
 
 /// The agent's side of the protocol's messages, for the simulator of whole clusters.
@@ -37,6 +28,4 @@ pub mod wire {
     pub use crate::session::convert::{desired, report};
 }
 
-pub use config::{
-    AgentConfig, AgentError, Bind, Binds, CoordinatorWithin, MetricsEndpoint, Standing,
-};
+pub use config::{AgentConfig, AgentError, CoordinatorWithin, MetricsEndpoint, Standing};

@@ -1,26 +1,27 @@
 //! Starts the parts of an agent in their order, and runs them until the agent is to stop.
 
-use crate::attempt::records;
-use crate::cache::blobs::BlobCache;
-use crate::cache::sdk;
 use crate::checkpoints::SnapshotCache;
 use crate::config::{AgentConfig, AgentError, MetricsEndpoint, Standing};
-use crate::file_lock::FileLock;
+use crate::critical_task::vital;
 use crate::launcher::{self, Word};
-use crate::machine::host::{self, Host};
-use crate::membership::own_key;
-use crate::mps::Mps;
-use crate::runtime::api::ApiSocket;
-use crate::runtime::docker::{self, DockerRuntime, ImageSettings};
-use crate::runtime::process::{Account, Environments, ProcessRuntime, ProcessSettings};
-use crate::runtime::{NodeContext, Runtime};
-use crate::serving::door::Door;
+use crate::membership::agent_key;
+use crate::process::launcher_client::ProcessSettings;
+use crate::process::{Account, Environments, ProcessRuntime};
+use crate::serving::listener::Door;
 use crate::session::transfer::Transfer;
-use crate::supervisor::{Event, Parts, Supervisor};
-use crate::telemetry::exposition::{self, Board};
-use crate::telemetry::{self, Telemetry};
-use crate::vital::vital;
-use crate::{relay, session};
+use crate::supervisor::event::Event;
+use crate::supervisor::state::{Parts, Supervisor};
+use crate::{relay, sdk, session};
+use agent_docker::{DockerRuntime, ImageSettings};
+use agent_host::file_lock::FileLock;
+use agent_host::info::{self, Host};
+use agent_runtime::api::ApiSocket;
+use agent_runtime::attempt::records;
+use agent_runtime::cache::blobs::BlobCache;
+use agent_runtime::mps::Mps;
+use agent_runtime::{NodeContext, Runtime};
+use agent_telemetry::prometheus::{self, Board};
+use agent_telemetry::{Telemetry, await_devices, open};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -69,7 +70,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         sdk,
         node: config.node.clone(),
         address: addresses.of_gangs(),
-        link: addresses.of_gangs().and_then(host::link_of),
+        link: addresses.of_gangs().and_then(info::link_of),
         devices: real_devices(&*telemetry),
         cuda_indices: telemetry.cuda_indices(),
         binds: config.binds.clone(),
@@ -83,7 +84,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
     let images = config.containers.then(|| ImageSettings {
         registry: config.registry.clone(),
         limit: config.environment_limit,
-        logins: docker::login_file(),
+        logins: agent_docker::login_file(),
     });
     let mut engine_to_come = None;
     if let Some(images) = images {
@@ -162,8 +163,8 @@ fn take_folder(config: AgentConfig) -> Result<(Arc<AgentConfig>, FileLock), Agen
     fs::set_permissions(&folder, Permissions::from_mode(0o700)).map_err(storage(&folder))?;
     let lock = lock(&folder)?;
     let own_key = match (&config.standing, &config.coordinator_within) {
-        (Standing::Token(token), Some(_)) => own_key::of_token(token),
-        _ => own_key::load(&folder).map_err(storage(&folder))?,
+        (Standing::Token(token), Some(_)) => agent_key::of_token(token),
+        _ => agent_key::load(&folder).map_err(storage(&folder))?,
     };
     let config = AgentConfig {
         data_folder: folder,
@@ -192,15 +193,12 @@ async fn look_at_machine(
             data_folder,
             ..
         } = &*settings;
-        (
-            telemetry::open(devices, node, data_folder, true),
-            host::look(),
-        )
+        (open(devices, node, data_folder, true), info::look())
     });
     let looked = looked.await.map_err(io::Error::other);
     let (telemetry, host) = looked.map_err(storage(&config.data_folder))?;
     if let Some(start_anew) = config.start_anew {
-        telemetry::await_devices(&telemetry, start_anew);
+        await_devices(&telemetry, start_anew);
     }
     Ok((telemetry, host))
 }
@@ -273,7 +271,7 @@ fn start_anew_once_reached(config: &AgentConfig) -> Option<AbortOnDropHandle<()>
 fn api_socket(config: &Arc<AgentConfig>) -> Option<ApiSocket> {
     let socket = config
         .containers
-        .then(|| ApiSocket::open(Arc::clone(config)))?;
+        .then(|| ApiSocket::open(&config.data_folder, config.clone()))?;
     socket
         .inspect_err(
             |error| tracing::warn!(%error, "pipelines cannot run in containers on this node"),
@@ -324,7 +322,7 @@ async fn open_door(
 /// What the supervisor writes metrics on, and who hands them out.
 fn serve_metrics(endpoint: MetricsEndpoint) -> (Board, AbortOnDropHandle<()>) {
     let board = Board::default();
-    let serving = exposition::serve_at(endpoint.address, board.clone(), endpoint.process);
+    let serving = prometheus::serve_at(endpoint.address, board.clone(), endpoint.process);
     (board, AbortOnDropHandle::new(tokio::spawn(serving)))
 }
 

@@ -1,10 +1,9 @@
 //! The launcher as a real process: exactly once, exit codes and signals kept, nothing left behind.
 
-use agent::launcher::{
-    Answer, Event, ExitRecord, Request, Running, StartRequest, Watch, decode, encode,
-};
+use agent::launcher::{Answer, Event, Request, Running, StartRequest, Watch, decode, encode};
 use agent_core::Lease;
-use platform_e2e::{eventually, host, skip_part};
+use agent_runtime::attempt::exit::ExitRecord;
+use platform_e2e::{eventually, preconditions, skip_part};
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -262,7 +261,7 @@ fn a_missing_command_is_the_users_fault_and_says_where_it_was_looked_for() {
 #[test]
 fn a_run_is_not_spared_as_its_launcher_is_when_memory_runs_out() {
     let mut cases = vec![("run-1-1-0", "300", "300")];
-    if host::succeeds("sh", &["-c", "echo -300 >/proc/self/oom_score_adj"]) {
+    if preconditions::succeeds("sh", &["-c", "echo -300 >/proc/self/oom_score_adj"]) {
         cases.push(("run-2-1-0", "-300", "0"));
     } else {
         skip_part("the negative score case", "needs CAP_SYS_RESOURCE");

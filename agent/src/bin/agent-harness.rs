@@ -25,7 +25,7 @@ fn run_agent(url: &str, folder: &str, containers: bool) -> ExitCode {
         // Its runs and the tests meet by files in this very folder, which is closed to other agents' runs.
         config.confined = false;
         config.log_limit_bytes = 1 << 20;
-        config.devices = agent::telemetry::DeviceSource::None;
+        config.devices = agent_telemetry::DeviceSource::None;
         tokio::runtime::Runtime::new().map(|runtime| {
             runtime.block_on(agent::run(
                 config,

@@ -6,8 +6,8 @@
 //! The coordinator has verified each entry's bytes during the upload, so they are not hashed again. An entry's modification
 //! time is set to zero, which any later write undoes. Entries are not synced, so a new agent starts with an empty cache.
 
-use crate::cache::blobs::is_sha256;
-use crate::machine::beneath;
+use agent_host::beneath;
+use agent_runtime::cache::blobs::is_sha256;
 use cap_std::fs::Dir;
 use platform_spec::checkpoints::CheckpointFile;
 use std::collections::BTreeMap;
@@ -144,7 +144,7 @@ fn is_cacheable(file: &CheckpointFile) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::tree::copy_hashed;
+    use agent_host::tree::copy_hashed;
 
     #[test]
     fn returns_an_entry_only_to_its_run_and_only_if_intact() {

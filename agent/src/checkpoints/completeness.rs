@@ -3,7 +3,7 @@
 //! While the script runs, a save is over when no file is open and the folder has been quiet for half the script's usual
 //! pause. After its exit neither can be observed, so the folder is compared with the previous save. In doubt that one counts.
 
-use crate::machine::tree::Stamp;
+use agent_host::tree::Stamp;
 use platform_spec::checkpoints::series_of;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,6 +14,3 @@ pub(crate) use cache::SnapshotCache;
 pub(crate) use restore::{is_resumed, restore};
 pub(crate) use saver::FolderSaver;
 pub(crate) use snapshots::{STATE as SNAPSHOT_STATE, record_exit, record_start};
-
-/// Stands for the modification time of a checkpoint's file that was uploaded with the code and never changed.
-const CAME_WITH_CODE_US: u64 = 0;

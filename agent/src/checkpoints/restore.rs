@@ -2,11 +2,11 @@
 //! preparation begins again with an empty working directory, so it never sees a part of a checkpoint.
 
 use super::SnapshotCache;
-use crate::attempt::{Attempt, LaunchFailure, storage_failure, uploads};
-use crate::cache::blobs::{BlobSource as _, FetchError};
-use crate::machine::{beneath, tree};
-use crate::runtime::Progress;
 use crate::session::transfer::{Transfer, TransferError};
+use agent_host::{beneath, tree};
+use agent_runtime::Progress;
+use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure, uploads};
+use agent_runtime::cache::blobs::{BlobSource as _, FetchError};
 use cap_std::fs::Dir;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use platform_spec::checkpoints::{CheckpointFile, RestorePlan, is_external};
@@ -95,7 +95,7 @@ pub(crate) async fn restore(
     attempt.note(&plan.resume.describe(utc_text));
     let written = plan.files.into_iter();
     Ok(written
-        .filter(|file| file.modified_us != super::CAME_WITH_CODE_US)
+        .filter(|file| file.modified_us != super::snapshots::CAME_WITH_CODE_US)
         .collect())
 }
 
@@ -108,7 +108,7 @@ fn files_to_place(attempt: &Attempt, work: &Dir, files: &[CheckpointFile]) -> Ve
         if !work.exists(&file.path) {
             return true;
         }
-        let was_written = file.modified_us != super::CAME_WITH_CODE_US;
+        let was_written = file.modified_us != super::snapshots::CAME_WITH_CODE_US;
         if was_written && has_other_code {
             attempt.note(&format!(
                 "the checkpoint replaces the uploaded {:?}",
@@ -201,7 +201,7 @@ async fn place(
     if is_external(&file.path) {
         return Ok(());
     }
-    let _place = crate::crash::around("persist", "a restored file");
+    let _place = agent_host::crash_points::around("persist", "a restored file");
     work.create_dir_all(path.parent().unwrap_or(path))
         .and_then(|()| spool.rename(&staged, work, path))
         .and_then(|()| match &file.link {

@@ -2,10 +2,10 @@
 
 use super::SnapshotCache;
 use super::snapshots::{self, Snapshots};
-use crate::attempt::{Attempt, uploads};
-use crate::machine::tree::blocking;
-use crate::machine::{beneath, clock};
 use crate::session::transfer::{Transfer, TransferError};
+use agent_host::tree::blocking;
+use agent_host::{beneath, clock};
+use agent_runtime::attempt::{Attempt, uploads};
 use platform_spec::checkpoints::Shard;
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -1,7 +1,7 @@
 //! Lists a checkpoint folder by kind of entry.
 
 use super::completeness::{self, Listing};
-use crate::machine::tree::{self, Stamp};
+use agent_host::tree::{self, Stamp};
 use cap_std::fs::Dir;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -4,10 +4,10 @@
 use super::completeness::{self, Listing, Pace};
 use super::formats;
 use super::scan::Scan;
-use crate::attempt::{Attempt, records, state};
-use crate::machine::tree::{self, Stamp};
-use crate::machine::{beneath, clock, processes};
 use agent_core::Exit;
+use agent_host::tree::{self, Stamp};
+use agent_host::{beneath, clock, processes};
+use agent_runtime::attempt::{Attempt, records, state};
 use cap_std::fs::Dir;
 use platform_spec::checkpoints::{CheckpointFile, MAX_FILES, Shard};
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+/// Stands for the modification time of a checkpoint's file that was uploaded with the code and never changed.
+pub(crate) const CAME_WITH_CODE_US: u64 = 0;
 /// Rewritten with each snapshot.
 pub(crate) const STATE: &str = "snapshot.json";
 const EXIT: &str = "workload-exit.json";
@@ -304,7 +306,7 @@ impl Snapshots {
             previous.map(|file| (&file.path, file)).collect();
         let copy = |(path, stamp): (&String, &Stamp)| {
             let modified_us = match self.saved.uploaded.get(path) == Some(stamp) {
-                true => super::CAME_WITH_CODE_US,
+                true => CAME_WITH_CODE_US,
                 false => stamp.modified_us,
             };
             if let Some(file) = previous.get(path).filter(|file| {
@@ -313,7 +315,7 @@ impl Snapshots {
             }) {
                 return Ok((*file).clone());
             }
-            let _place = crate::crash::around("persist", "a snapshot file");
+            let _place = agent_host::crash_points::around("persist", "a snapshot file");
             let incoming = store.join("incoming");
             let (sha256, size_bytes) =
                 tree::copy_hashed(beneath::open(work, path)?, File::create(&incoming)?)?;

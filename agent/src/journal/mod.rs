@@ -10,7 +10,7 @@
 
 pub mod reader;
 
-use crate::cache::blobs::is_sha256;
+use agent_runtime::cache::blobs::is_sha256;
 use platform_spec::checkpoints::{CheckpointFile, Shard};
 use platform_spec::journal::{LONGEST_RECORD_BYTES, too_long};
 use serde::Deserialize;

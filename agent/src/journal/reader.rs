@@ -3,7 +3,7 @@
 //! The folder may be a workload's own, which can lay links and pipes there.
 
 use super::{Behind, Sifted, Skipped, lost, sequence_of, sift};
-use crate::machine::beneath;
+use agent_host::beneath;
 use cap_std::fs::Dir;
 use platform_spec::journal::{LONGEST_RECORD_BYTES, too_long};
 use std::fs::File;

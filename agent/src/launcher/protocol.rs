@@ -3,12 +3,15 @@
 //! Both ends come from the same build in the common case, and from two builds after an upgrade: fields
 //! may be added, none may change its meaning.
 
-use crate::attempt::exit::ExitRecord;
-use crate::confinement::{FileRules, Means};
+use crate::sandbox::{FileRules, Means};
+use agent_runtime::attempt::exit::ExitRecord;
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+/// Beside its socket: what a launcher can do that older ones cannot.
+pub(crate) const KNOWS: &str = "launcher.knows";
+pub(crate) const FILE_RULES: &str = "file-rules";
 /// Largest frame. A start is a few kilobytes; the agent sends at most a few hundred at once.
 pub const FRAME_LIMIT_BYTES: usize = 64 << 20;
 
@@ -129,4 +132,9 @@ pub fn decode<T: for<'a> Deserialize<'a>>(buffer: &mut Vec<u8>) -> io::Result<Op
     let message = serde_json::from_slice(&buffer[4..4 + length])?;
     buffer.drain(..4 + length);
     Ok(Some(message))
+}
+
+/// Whether the launcher with its socket in this folder keeps its workloads from files.
+pub(crate) fn knows_file_rules(folder: &Path) -> bool {
+    std::fs::read_to_string(folder.join(KNOWS)).is_ok_and(|known| known == FILE_RULES)
 }

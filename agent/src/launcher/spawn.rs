@@ -1,8 +1,9 @@
 //! One fork and exec.
 
 use super::protocol::StartRequest;
-use crate::attempt::exit::{STARTED, keep_room_for_exit};
-use crate::confinement::{Confinement, Means};
+use crate::sandbox::{Confinement, Means};
+use agent_runtime::attempt::exit::{STARTED, keep_room_for_exit};
+use nix::sys::signal::SigSet;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -114,7 +115,7 @@ fn fork(request: &StartRequest, launcher: rustix::process::Pid, means: Means) ->
             rustix::io::write(group.as_fd(), b"0")?;
         }
         be_spared_no_more();
-        super::stop_signal().thread_unblock()?;
+        stop_signal().thread_unblock()?;
         Ok(())
     };
     // SAFETY: between fork and exec the closure only makes the system calls prctl, getppid, open, read,
@@ -207,4 +208,10 @@ pub(super) fn record(mut started: File, running: &impl serde::Serialize) {
     if let Ok(content) = serde_json::to_vec(running) {
         let _ = started.write_all(&content);
     }
+}
+
+/// What a service manager sends to whom it stops. A launcher that is a service waits for it as for all else; its
+/// workloads are to end by it.
+pub(crate) fn stop_signal() -> SigSet {
+    SigSet::from(nix::sys::signal::Signal::SIGTERM)
 }

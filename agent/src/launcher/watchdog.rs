@@ -9,13 +9,14 @@
 //! The socket is one of its own, so that an agent finds out whether the launcher, which may be of an older
 //! version than itself, has a watchdog.
 
-use super::{engine, short_path};
-use crate::attempt::container::Record;
-use crate::attempt::exit::read_exit;
-use crate::attempt::records;
-use crate::machine::disk::replace;
-use crate::machine::processes;
+use super::docker_events;
 use agent_core::Lease;
+use agent_host::disk::replace;
+use agent_host::processes;
+use agent_host::unix_socket::short_path;
+use agent_runtime::attempt::container::Record;
+use agent_runtime::attempt::exit::read_exit;
+use agent_runtime::attempt::records;
 use rustix::process::Signal;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
@@ -130,7 +131,7 @@ impl Watchdog {
         let Some(watch) = &self.watch else {
             return false;
         };
-        let containers = engine::with_containers(&watch.attempts);
+        let containers = docker_events::with_containers(&watch.attempts);
         let containers = containers.filter_map(|attempt| Record::container_of(&attempt));
         let containers: Vec<String> = containers.collect();
         let is_inside = |process: &Path| {

@@ -3,10 +3,11 @@
 //! It lies in `member/` beneath the agent's folder, readable by its owner alone. A certificate holds for
 //! a day and is renewed at half of it; a node that was off for longer joins again.
 
-pub(crate) mod own_key;
+pub(crate) mod agent_key;
 
-use crate::crash::around;
-use crate::machine::clock;
+use agent_host::clock;
+use agent_host::crash_points::around;
+use agent_key::{keep, read_or_draw};
 use platform_proto::http::{RenewalAnswer, RenewalRequest};
 use platform_transport::{
     CallError, Connector, Identity, JoinToken, LIFETIME, Party, Request, SERVER_NAME,
@@ -93,11 +94,11 @@ pub async fn join(folder: &Path, address: &str, token: &JoinToken) -> Result<(),
         path: folder.to_owned(),
         error,
     };
-    let own_key = own_key::read_or_draw(folder).map_err(storage)?;
+    let own_key = read_or_draw(folder).map_err(storage)?;
     let joined = platform_transport::join(address, token, None, Some(&own_key), FEATURE_LEVEL);
     let (key, answer) = joined.await?;
     // Whoever is not let in leaves nothing behind.
-    own_key::keep(folder, &own_key).map_err(storage)?;
+    keep(folder, &own_key).map_err(storage)?;
     let card = Card {
         authority: answer.authority,
         certificate: answer.certificate,

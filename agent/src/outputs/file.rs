@@ -1,6 +1,6 @@
 //! One output, its name as an artifact, and the summary of many.
 
-use crate::machine::tree::Stamp;
+use agent_host::tree::Stamp;
 use platform_spec::outputs::{OutputGroup, OutputStatus};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

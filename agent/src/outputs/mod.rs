@@ -1,19 +1,20 @@
 //! Turns the files that an attempt wrote into artifacts, and reports every one that does not become one.
 
 mod file;
-mod held;
 mod parent;
+mod retained;
 mod select;
 mod upload;
 
-pub(crate) use held::HeldOutputs;
+pub(crate) use retained::HeldOutputs;
 pub(crate) use select::record_baseline;
 
-use crate::attempt::{Attempt, secrets, state, uploads};
-use crate::machine::tree::blocking;
 use crate::session::transfer::{Transfer, TransferError};
+use agent_host::tree::blocking;
+use agent_runtime::attempt::{Attempt, secrets, state, uploads};
 use file::Output;
 use platform_spec::outputs::OutputReport;
+use retained::{expiry_us, hold};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -92,7 +93,7 @@ impl Outputs {
                     .cloned()
                     .unwrap_or_default(),
                 groups: file::groups(&self.files),
-                held_until_us: self.files.iter().any(Output::is_held).then(held::expiry_us),
+                held_until_us: self.files.iter().any(Output::is_held).then(expiry_us),
                 error: None,
             });
             state::save_or_warn(attempt, STATE, self);
@@ -103,7 +104,7 @@ impl Outputs {
         if report.held_until_us.is_some() {
             let (attempt, files, report) =
                 (Arc::clone(attempt), self.files.clone(), report.clone());
-            blocking(move || held::hold(&attempt, files, report)).await?;
+            blocking(move || hold(&attempt, files, report)).await?;
         }
         uploader.report(report).await
     }

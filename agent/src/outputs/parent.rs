@@ -1,7 +1,7 @@
 //! Scripts write to paths such as `../outputs`. Outside containers that is the attempt's folder, which is about to be deleted.
 
-use crate::attempt::Attempt;
-use crate::machine::beneath;
+use agent_host::beneath;
+use agent_runtime::attempt::Attempt;
 use cap_std::fs::Dir;
 use std::io;
 use std::path::{Path, PathBuf};

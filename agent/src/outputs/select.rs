@@ -1,9 +1,9 @@
 //! Finds the new and changed files of a working directory, and decides what becomes of each.
 
 use super::file::{Output, artifact_name};
-use crate::attempt::{Attempt, secrets, state};
-use crate::machine::beneath;
-use crate::machine::tree::{self, MAX_PATH_BYTES, Stamp};
+use agent_host::beneath;
+use agent_host::tree::{self, MAX_PATH_BYTES, Stamp};
+use agent_runtime::attempt::{Attempt, secrets, state};
 use cap_std::fs::Dir;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use platform_spec::checkpoints::CheckpointFile;
@@ -163,9 +163,10 @@ impl Rules {
             .take(1 << 20)
             .read_to_end(&mut bytes)
             .ok()?;
-        let text =
-            crate::text::decode_but_comments(&bytes, |line| line.starts_with(b"#").then_some(0))
-                .ok()?;
+        let text = agent_host::text::decode_but_comments(&bytes, |line| {
+            line.starts_with(b"#").then_some(0)
+        })
+        .ok()?;
         let mut rules = GitignoreBuilder::new(".");
         for line in text.lines() {
             let _ = rules.add_line(None, line);

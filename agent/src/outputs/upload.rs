@@ -1,10 +1,10 @@
 //! Sends outputs and their report to the coordinator.
 
 use super::file::Output;
-use crate::machine::beneath;
-use crate::machine::tree::{self, blocking};
 use crate::session::transfer::{Transfer, TransferError};
 use agent_core::Key;
+use agent_host::beneath;
+use agent_host::tree::{self, blocking};
 use cap_std::fs::Dir;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use platform_spec::outputs::{OutputReport, OutputStatus};

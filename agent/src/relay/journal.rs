@@ -3,15 +3,15 @@
 //! The format is `docs/reference/journal.md`. Nothing here trusts the workload: names outside the grammar
 //! are left alone, a torn last line is not a record yet, and links lead nowhere.
 
-use crate::attempt::{Attempt, logs, uploads};
 use crate::checkpoints::SnapshotCache;
 use crate::journal::reader::{Cursor, READ_BYTES, is_writer, segments};
 use crate::journal::{
     Sifted, Skipped, checkpoint_files, files_of, last_checkpoint_us, lost, sequence_of,
 };
-use crate::machine::beneath;
 use crate::session::transfer::{Appended, Transfer, TransferError};
 use agent_core::Key;
+use agent_host::beneath;
+use agent_runtime::attempt::{Attempt, logs, uploads};
 use cap_std::fs::Dir;
 use futures::StreamExt as _;
 use platform_spec::checkpoints::CheckpointFile;

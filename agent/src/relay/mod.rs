@@ -6,13 +6,13 @@
 
 mod journal;
 
-use crate::attempt::records::{self, RETIRED};
-use crate::attempt::{Attempt, logs, secrets, state};
 use crate::checkpoints::FolderSaver;
 use crate::journal::lost;
 use crate::outputs::{self, Outputs};
 use crate::session::transfer::{Transfer, TransferError};
 use agent_core::Key;
+use agent_runtime::attempt::records::{self, RETIRED};
+use agent_runtime::attempt::{Attempt, logs, secrets, state};
 use futures::StreamExt;
 use inotify::{EventMask, EventStream, Inotify, WatchDescriptor, WatchMask, Watches};
 use sha2::{Digest, Sha256};
@@ -278,7 +278,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                 if let Some(entry) = self.entries.get_mut(&key) {
                     entry.retired = true;
                     if !entry.drained {
-                        let _place = crate::crash::around("persist", RETIRED);
+                        let _place = agent_host::crash_points::around("persist", RETIRED);
                         let _ = fs::write(entry.attempt.folder.join(RETIRED), b"");
                     }
                     self.finish(key, gone);
@@ -507,7 +507,7 @@ fn no_work(attempt: &Attempt) -> bool {
 /// The last pass of an attempt, once everything is stored.
 async fn remove_work(attempt: Arc<Attempt>) -> Passed {
     let folders = [attempt.work(), attempt.temporary()];
-    let remove = move || folders.map(|folder| crate::machine::beneath::remove_folder(&folder));
+    let remove = move || folders.map(|folder| agent_host::beneath::remove_folder(&folder));
     let _ = tokio::task::spawn_blocking(remove).await;
     Passed {
         key: attempt.key(),
@@ -600,7 +600,7 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &Transfer) -> Result<(), Tr
             line,
         )
         .await?;
-    let _place = crate::crash::around("persist", LOG_STORED);
+    let _place = agent_host::crash_points::around("persist", LOG_STORED);
     fs::write(attempt.folder.join(LOG_STORED), b"")?;
     Ok(())
 }

@@ -3,18 +3,17 @@
 //! Each has a loop of its own beside the supervisor's: one that hangs is waited for here alone. What was found
 //! last stands in the attempt's folder, so that a restart of the agent sends nobody's callers away.
 
-pub(crate) mod door;
+pub(crate) mod listener;
 
-use crate::attempt::Attempt;
 use agent_core::Key;
+use agent_runtime::attempt::Attempt;
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -102,7 +101,7 @@ impl Replica {
             Some(error) => tracing::warn!(run = %self.key, %error, "no longer ready to serve"),
         }
         let ready = self.folder.join(READY);
-        let _place = crate::crash::around("persist", READY);
+        let _place = agent_host::crash_points::around("persist", READY);
         let kept = if self.standing.is_ready {
             fs::write(ready, b"")
         } else {

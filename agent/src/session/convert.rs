@@ -4,11 +4,10 @@ use agent_core::{
     Assignment, Desired, Device, End, GrantedDevice, Intent, Key, LaunchOptions, MemberReport,
     State, Warning, WarningSignal, Workload,
 };
+use agent_telemetry::health::Faults;
+use agent_telemetry::off_platform::OffPlatform;
+use agent_telemetry::{DeviceCondition, DeviceSample, Quantity, Sample};
 use platform_proto::agent as wire;
-
-use crate::telemetry::health::Faults;
-use crate::telemetry::off_platform::OffPlatform;
-use crate::telemetry::{DeviceCondition, DeviceSample, Quantity, Sample};
 
 pub(crate) fn key_to_wire(key: Key) -> wire::MemberKey {
     wire::MemberKey {

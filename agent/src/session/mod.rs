@@ -7,8 +7,8 @@ pub(crate) mod convert;
 pub(crate) mod transfer;
 
 use crate::config::{AgentConfig, AgentError, Standing};
-use crate::machine::clock;
 use agent_core::{Desired, Key};
+use agent_host::clock;
 use platform_proto::agent as wire;
 use platform_proto::http::AGENT_KEY;
 use platform_transport::Connector;
@@ -292,7 +292,7 @@ async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>
                 },
                 Some(message) = log_queue.recv() => message,
             };
-            let _place = crate::crash::around("send", name(&message));
+            let _place = agent_host::crash_points::around("send", name(&message));
             if up.send(message).await.is_err() {
                 return;
             }

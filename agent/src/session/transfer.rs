@@ -2,13 +2,13 @@
 
 use super::convert::key_to_wire;
 use super::{Way, connect};
-use crate::attempt::secrets::SecretSource;
-use crate::attempt::{LaunchFailure, journal};
-use crate::cache::blobs::{BlobSource, FetchError, has_hash};
 use crate::config::{AgentConfig, AgentError};
-use crate::machine::tree::blocking;
-use crate::serving::door::Gatekeeper;
+use crate::serving::listener::Gatekeeper;
 use agent_core::Key;
+use agent_host::tree::blocking;
+use agent_runtime::attempt::secrets::SecretSource;
+use agent_runtime::attempt::{LaunchFailure, journal};
+use agent_runtime::cache::blobs::{BlobSource, FetchError, has_hash};
 use futures::future::BoxFuture;
 use platform_proto::agent as wire;
 use std::collections::HashMap;
@@ -99,14 +99,14 @@ impl Transfer {
         writer: String,
         lines: Vec<u8>,
     ) -> Result<Appended, TransferError> {
-        let _place = crate::crash::around("send", "journal");
+        let _place = agent_host::crash_points::around("send", "journal");
         let request = wire::AppendJournalRequest {
             key: Some(key_to_wire(key)),
             epoch,
             writer,
             lines,
             tracked_run,
-            sent_us: crate::machine::clock::now().wall_us,
+            sent_us: agent_host::clock::now().wall_us,
         };
         let answer = self.way.client().append_journal(request).await;
         let answer = answer
@@ -169,7 +169,7 @@ impl Transfer {
     }
 
     pub(crate) async fn put(&self, sha256: String, file: File) -> Result<(), TransferError> {
-        let _place = crate::crash::around("send", "blob");
+        let _place = agent_host::crash_points::around("send", "blob");
         let again = file.try_clone()?;
         let file = Arc::new(file);
         let named = sha256.clone();
@@ -246,7 +246,7 @@ impl Transfer {
         sunk: &mut usize,
         sink: &mut (dyn FnMut(&[u8]) -> io::Result<()> + Send),
     ) -> Result<io::Result<()>, tonic::Status> {
-        let _place = crate::crash::around("ask for", "a blob");
+        let _place = agent_host::crash_points::around("ask for", "a blob");
         let request = wire::GetBlobRequest {
             sha256: sha256.to_owned(),
         };
@@ -287,7 +287,7 @@ impl SecretSource for Transfer {
         epoch: u64,
     ) -> BoxFuture<'_, Result<HashMap<String, Vec<u8>>, LaunchFailure>> {
         Box::pin(async move {
-            let _place = crate::crash::around("ask for", "secrets");
+            let _place = agent_host::crash_points::around("ask for", "secrets");
             let request = wire::GetSecretsRequest {
                 key: Some(key_to_wire(key)),
                 epoch,

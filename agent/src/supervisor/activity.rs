@@ -1,17 +1,14 @@
 //! Reports when each running workload last logged, reported or saved. The leader decides whether a run has stalled, because
 //! only it sees all of the run's nodes.
 
-use super::{Event, Supervisor};
-use crate::attempt::{Attempt, logs, state};
 use crate::checkpoints::SNAPSHOT_STATE;
-use crate::machine::{beneath, tree};
 use crate::session::convert::key_to_wire;
 use agent_core::Key;
-use platform_proto::agent::agent_message::Message as Up;
+use agent_host::{beneath, tree};
+use agent_runtime::attempt::{Attempt, logs, state};
 use platform_proto::agent::{Activity, MemberActivity};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 /// Changes with every sign of progress.
@@ -23,7 +20,7 @@ pub(crate) struct Fingerprint {
 }
 
 impl Fingerprint {
-    fn of(attempt: &Attempt) -> Self {
+    pub(super) fn of(attempt: &Attempt) -> Self {
         let (own_journal, mut journal_modified_us) = (attempt.device_journal(), 0);
         if let Ok(Some(spool)) = beneath::root(&attempt.spool()) {
             tree::walk(&spool, Path::new(""), |path, about| {
@@ -60,34 +57,15 @@ struct History {
 #[derive(Debug, Default)]
 pub(super) struct Activities {
     members: BTreeMap<Key, History>,
-    is_polling: bool,
+    pub(super) is_polling: bool,
 }
 
-impl Supervisor {
-    pub(super) fn poll_activity(&mut self) {
-        let running: BTreeSet<Key> = self.processes().into_iter().map(|(key, _)| key).collect();
-        let watched = self
-            .live_attempts()
-            .filter(|attempt| attempt.saves_work() && running.contains(&attempt.key()));
-        let watched: Vec<Arc<Attempt>> = watched.cloned().collect();
-        if watched.is_empty() || std::mem::replace(&mut self.activities.is_polling, true) {
-            return;
-        }
-        let events = self.parts.events.clone();
-        tokio::task::spawn_blocking(move || {
-            let polled = watched
-                .iter()
-                .map(|attempt| (attempt.key(), Fingerprint::of(attempt)));
-            let _ = events.send(Event::ActivityPolled(polled.collect()));
-        });
-    }
-
-    pub(super) fn report_activity(&mut self, polled: BTreeMap<Key, Fingerprint>) {
+impl Activities {
+    /// Records a poll, and returns the report for the coordinator.
+    pub(super) fn record(&mut self, polled: BTreeMap<Key, Fingerprint>) -> Activity {
         let now = Instant::now();
-        self.activities.is_polling = false;
-        self.activities
-            .members
-            .retain(|key, _| polled.contains_key(key));
+        self.is_polling = false;
+        self.members.retain(|key, _| polled.contains_key(key));
         let report = |(key, fingerprint)| {
             let first = History {
                 fingerprint,
@@ -95,7 +73,7 @@ impl Supervisor {
                 longest_pause: Duration::ZERO,
                 active_polls: 0,
             };
-            let history = self.activities.members.entry(key).or_insert(first);
+            let history = self.members.entry(key).or_insert(first);
             if history.fingerprint != fingerprint {
                 // The wait for the first activity is start-up, not pace.
                 if history.active_polls > 0 {
@@ -112,8 +90,6 @@ impl Supervisor {
             }
         };
         let members = polled.into_iter().map(report).collect();
-        if let Some(outbound) = &self.outbound {
-            outbound.send(Up::Activity(Activity { members }));
-        }
+        Activity { members }
     }
 }

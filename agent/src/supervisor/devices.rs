@@ -1,33 +1,29 @@
 //! What the loop does about devices: reads them, tells of them and of what is wrong with them, and holds members to
 //! their part of the memory.
 
-use super::hanging::Lingering;
-use super::launches::{BackOff, LEAVES};
-use super::{Event, Parts, Supervisor};
-use crate::attempt::{Attempt, logs};
-use crate::machine::control_groups::{TREE, in_tree};
-use crate::machine::{boot, clock};
-use crate::mps;
-use crate::runtime::docker::toolkit;
+use super::cordon::LEAVES;
+use super::event::Event;
+use super::state::{Devices, Doubted, FAULTS, Supervisor};
 use crate::session::convert;
-use crate::telemetry::exposition::{Board, Holder, Told};
-use crate::telemetry::health::{Faults, Hung, Troubles};
-use crate::telemetry::host::is_disk_full;
-use crate::telemetry::off_platform::OffPlatform;
-use crate::telemetry::system_metrics::SystemMetrics;
-use crate::telemetry::window::Window;
-use crate::telemetry::{ForeignProcess, Sample, points};
+use crate::system_metrics::points;
 use agent_core::{
     Action, Assignment, Device, Exit, GrantedDevice, HeldMemory, Key, MemoryCap, Observation,
 };
-use platform_proto::agent as wire;
+use agent_docker::toolkit;
+use agent_host::cgroups::{TREE, in_tree};
+use agent_host::{boot_state, clock};
+use agent_runtime::attempt::{Attempt, logs};
+use agent_runtime::mps;
+use agent_telemetry::health::Troubles;
+use agent_telemetry::host::is_disk_full;
+use agent_telemetry::prometheus::{Holder, Told};
+use agent_telemetry::{ForeignProcess, Sample};
 use platform_proto::agent::agent_message::Message as Up;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 const ASK_TOOLKIT_EVERY: Duration = Duration::from_secs(60);
@@ -35,8 +31,6 @@ const ASK_MPS_EVERY: Duration = Duration::from_secs(10);
 /// How often members with a cap are looked at: what is over it is gone within two of these.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What was wrong when the last agent ended, in the agent's folder.
-const FAULTS: &str = "faults.json";
 const NO_ENGINE: &str = "it takes containers alone, and no container engine answers, so it can run nothing: see \
                          platform agent doctor";
 /// In the words of PyTorch, the driver, the CUDA runtime, JAX and TensorFlow.
@@ -49,94 +43,6 @@ const NO_MEMORY: [&str; 5] = [
 ];
 /// A traceback fits in.
 const LAST_WORDS_BYTES: u16 = 16 << 10;
-
-/// What is known of the node's devices beside what they are.
-#[derive(Debug, Default)]
-pub(super) struct Devices {
-    /// For Prometheus; absent: nobody asks.
-    board: Option<Board>,
-    window: Window,
-    system_metrics: SystemMetrics,
-    /// Who has begun since the window was last told.
-    begun: BTreeSet<Key>,
-    /// When the window was last told.
-    told_at: Option<Instant>,
-    sampled_at: Option<Instant>,
-    off_platform: OffPlatform,
-    /// A question is under way: a driver that hangs is not asked again.
-    is_sampling: bool,
-    is_looking: bool,
-    faults: Faults,
-    /// The platform is this one machine: whoever started it may use its devices as they like.
-    is_alone: bool,
-    /// Why containers cannot safely have devices here, and when that was asked.
-    toolkit_trouble: Option<String>,
-    toolkit_asked_at: Option<Instant>,
-    /// Sees to the daemons of MPS, and when it began.
-    mps: Option<(Instant, JoinHandle<()>)>,
-    /// When the reading under way, or else the last, was asked for.
-    asked_at: Option<Instant>,
-    /// Ends that a device may have caused, until one reading after them is there.
-    doubted: Vec<Doubted>,
-    /// Of these somebody may hold a part only.
-    capped: BTreeSet<String>,
-    /// Members that the driver holds to their caps.
-    limited: BTreeSet<Key>,
-    /// Members that MPS was seen to hold.
-    by_mps: BTreeSet<Key>,
-    /// The most of a device's memory that each capped member was seen to hold.
-    most_held_mib: BTreeMap<Key, u64>,
-    pub(super) back_off: BackOff,
-    /// The agent is being stopped.
-    pub(super) is_leaving: bool,
-    pub(super) hung: Vec<Hung>,
-    pub(super) lingering: Vec<Lingering>,
-    /// What the coordinator was told last.
-    told: Sample,
-    /// Images of which it knows, by what this session said.
-    pub(super) told_images: Option<Arc<BTreeSet<String>>>,
-}
-
-/// An end that looks like a program's own.
-#[derive(Debug)]
-struct Doubted {
-    key: Key,
-    observation: Observation,
-    at: Instant,
-}
-
-impl Devices {
-    pub(super) fn of(parts: &Parts) -> Self {
-        Self {
-            board: parts.board.clone(),
-            is_alone: parts.config.coordinator_within.is_some(),
-            back_off: BackOff::of_before(&parts.config.data_folder),
-            // A restart of the node began its clock anew, and mended what it could.
-            faults: boot::read::<Faults>(&parts.config.data_folder, FAULTS)
-                .unwrap_or_default()
-                .of_before(clock::now()),
-            ..Self::default()
-        }
-    }
-
-    /// Whether somebody is to be looked at.
-    pub(super) fn has_capped(&self) -> bool {
-        !self.capped.is_empty()
-    }
-
-    /// A new session begins with the next reading.
-    pub(super) fn tell_soon(&mut self) {
-        self.told_at = None;
-    }
-
-    /// What the coordinator is to hear of the images that lie here: all of them, once they are known and when they change.
-    fn news_of(&mut self, images: Option<Arc<BTreeSet<String>>>) -> Option<wire::Images> {
-        let news = images.filter(|images| self.told_images.as_ref() != Some(images))?;
-        let names = news.iter().cloned().collect();
-        self.told_images = Some(news);
-        Some(wire::Images { names })
-    }
-}
 
 impl Supervisor {
     pub(super) fn sample(&mut self) {
@@ -322,7 +228,7 @@ impl Supervisor {
 
     fn keep_faults(&self) {
         let folder = &self.parts.config.data_folder;
-        if let Err(error) = boot::write(folder, FAULTS, &self.devices.faults) {
+        if let Err(error) = boot_state::write(folder, FAULTS, &self.devices.faults) {
             // A full disk is itself a fault. The next agent finds what is still wrong, and calls it new.
             tracing::warn!(%error, "cannot write down what is wrong");
         }

@@ -1,8 +1,8 @@
 //! Serves the logs of attempts to the coordinator, and keeps them within their size limit.
 
-use super::Supervisor;
-use crate::attempt::logs;
+use super::state::Supervisor;
 use agent_core::Key;
+use agent_runtime::attempt::logs;
 use platform_proto::agent as wire;
 use platform_proto::agent::agent_message::Message as Up;
 use std::path::PathBuf;

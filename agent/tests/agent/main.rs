@@ -9,7 +9,7 @@ mod serving;
 mod support;
 
 use agent::AgentConfig;
-use agent::telemetry::DeviceSource;
+use agent_telemetry::DeviceSource;
 use platform_proto::agent as wire;
 use std::fs;
 use std::path::{Path, PathBuf};

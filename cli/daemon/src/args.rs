@@ -1,10 +1,9 @@
 //! Flags of the processes that read settings files: `coordinator`, `agent`, `gateway`. They stand apart from the
 //! commands because a running process reads them again when its settings change.
 
-use agent::Bind;
+use agent_runtime::binds::Bind;
 use clap::{Args, Subcommand, ValueEnum};
-use cli_client::parse;
-use cli_client::parse::duration;
+use cli_client::parse::{self, duration};
 use cli_output::failure::Failure;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! Allows one process at a time to use a data folder. The kernel releases the lock when its process ends; the lock
 //! file names the holder.
 
-use agent::file_lock::FileLock;
+use agent_host::file_lock::FileLock;
 use cli_output::failure::{Failure, on_path};
 use serde::{Deserialize, Serialize};
 use std::fs::File;

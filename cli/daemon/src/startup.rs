@@ -1,8 +1,9 @@
 //! Start-up steps that the services share: option checks, logging, metrics and signal handling.
 
 use crate::args::{LogFormat, Logging, Node, Service};
-use agent::telemetry::DeviceSource;
-use agent::{AgentConfig, Binds, MetricsEndpoint, Standing};
+use agent::{AgentConfig, MetricsEndpoint, Standing};
+use agent_runtime::binds::Binds;
+use agent_telemetry::DeviceSource;
 use cli_client::{Global, config};
 use cli_output::Printer;
 use cli_output::failure::{Failure, on_path};

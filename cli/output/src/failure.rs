@@ -154,11 +154,11 @@ pub fn on_path<'a>(
 /// The text of a file that somebody wrote, in any encoding that can be told.
 pub fn read_text(path: &std::path::Path) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(on_path("read", path))?;
-    agent::text::decode(&bytes).map_err(not_text(&path.display().to_string()))
+    agent_host::text::decode(&bytes).map_err(not_text(&path.display().to_string()))
 }
 
 /// A text that cannot be read, with what it is.
-pub fn not_text(what: &str) -> impl FnOnce(agent::text::NotText) -> Failure {
+pub fn not_text(what: &str) -> impl FnOnce(agent_host::text::NotText) -> Failure {
     let what = what.to_owned();
     move |error| Failure::usage(format!("{what}: {error}")).hint("save it as UTF-8")
 }

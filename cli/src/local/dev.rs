@@ -1,12 +1,12 @@
 //! `platform run --dev`: the same spec here and now, in the folder itself, without a coordinator: the
 //! same variables, the same cached environment, the same SDK. Only who sends differs: the SDK itself.
 
-use agent::attempt::Attempt;
-use agent::blobs::{BlobCache, BlobSource, FetchError};
-use agent::runtime::process::Environments;
-use agent::runtime::{NodeContext, Places, Progress};
-use agent::telemetry::{self, CudaIndices, DeviceSource};
+use agent::process::Environments;
 use agent_core::{Assignment, GrantedDevice, Intent, Key, LaunchOptions, Observation, Workload};
+use agent_runtime::attempt::Attempt;
+use agent_runtime::cache::blobs::{BlobCache, BlobSource, FetchError};
+use agent_runtime::{NodeContext, Places, Progress};
+use agent_telemetry::{CudaIndices, DeviceSource, open};
 use cli_client::{config, random_hex};
 use cli_commands::runs::submit::args::RunArgs;
 use cli_commands::runs::submit::prepare;
@@ -55,7 +55,7 @@ pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
             printer.note(&warning);
         }
         if let Some((_, text)) = found.read {
-            let place = agent::runtime::declared(&attempt_folder);
+            let place = agent_runtime::python::requirements::declared(&attempt_folder);
             std::fs::write(&place, text).map_err(on_path("write", &place))?;
         }
     }
@@ -101,7 +101,7 @@ async fn devices(
         return Ok(Default::default());
     }
     let (found, cuda_indices) = tokio::task::spawn_blocking(|| {
-        let telemetry = telemetry::open(&DeviceSource::Auto, "dev", Path::new("."), false);
+        let telemetry = open(&DeviceSource::Auto, "dev", Path::new("."), false);
         (telemetry.devices(), telemetry.cuda_indices())
     })
     .await
@@ -236,7 +236,7 @@ async fn variables(
         link: None,
         devices: 0,
         cuda_indices,
-        binds: agent::Binds::default(),
+        binds: agent_runtime::binds::Binds::default(),
         mps: None,
         secrets: None,
         api: None,

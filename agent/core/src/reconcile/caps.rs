@@ -1,6 +1,7 @@
 //! Who holds more of a device's memory than its cap allows.
 
-use super::{Action, Core};
+use super::Core;
+use crate::Action;
 use crate::model::{Key, Now, StopCause};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -56,11 +56,11 @@ pub async fn run(
     let content = root.open(&archive.path).map_err(on_path("read", &folder))?;
     root.remove_file(&archive.path)
         .map_err(on_path("write into", &folder))?;
-    agent::package::unpack_from(
+    agent_runtime::cache::package::unpack_from(
         content,
         &folder,
-        agent::package::LIMIT_BYTES,
-        agent::package::LIMIT_ENTRIES,
+        agent_runtime::cache::package::LIMIT_BYTES,
+        agent_runtime::cache::package::LIMIT_ENTRIES,
     )
     .map_err(|error| Failure::error(error.to_string()))?;
     let shown = folder.display().to_string();

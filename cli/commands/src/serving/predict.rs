@@ -229,7 +229,7 @@ fn read(rows: Rows) -> Result<Body, Failure> {
             std::io::stdin()
                 .read_to_end(&mut bytes)
                 .map_err(|error| Failure::error(format!("cannot read standard input: {error}")))?;
-            let text = agent::text::decode(&bytes).map_err(not_text("standard input"))?;
+            let text = agent_host::text::decode(&bytes).map_err(not_text("standard input"))?;
             (text, "standard input".to_owned())
         }
     };

@@ -46,7 +46,7 @@ pub struct Contents {
 
 /// The path of a file in a backup or in a coordinator's data folder.
 pub fn blob_path(folder: &Path, sha256: &str) -> Result<PathBuf, Failure> {
-    if !agent::blobs::is_sha256(sha256) {
+    if !agent_runtime::cache::blobs::is_sha256(sha256) {
         return Err(Failure::error(format!(
             "the list of files has {sha256:?}, which is not a SHA-256"
         )));

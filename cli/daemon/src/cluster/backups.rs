@@ -8,7 +8,7 @@ use super::backup_folder::{
 };
 use crate::lock;
 use crate::startup::database;
-use agent::file_lock::FileLock;
+use agent_host::file_lock::FileLock;
 use clap::{Args, Subcommand};
 use cli_client::{Client, Global, config};
 use cli_output::failure::{Failure, Outcome, exit, on_path};

@@ -1,8 +1,8 @@
 //! Judges what was found on a node: one finding for each part, with what to do about it.
 
 use crate::install;
-use agent::runtime::docker::{About, toolkit};
-use agent::telemetry::Unusable;
+use agent_docker::{About, toolkit};
+use agent_telemetry::Unusable;
 use cli_output::Paint;
 use cli_output::tables::ranked_table;
 use serde::Serialize;

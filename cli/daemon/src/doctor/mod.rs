@@ -9,8 +9,8 @@ mod tests;
 use super::args::Doctor;
 use super::install::{self, SETTINGS_FILE as SETTINGS};
 use crate::settings;
-use agent::confinement::Means;
-use agent::telemetry::{self, DeviceSource};
+use agent::sandbox::Means;
+use agent_telemetry::{DeviceSource, open};
 use cli_client::{Global, config};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
@@ -40,7 +40,7 @@ async fn look(data: &Path, url: Option<&str>) -> Result<Facts, Failure> {
     let existing = data.ancestors().find(|folder| folder.exists());
     let folder = existing.unwrap_or(Path::new("/")).to_owned();
     let looked = tokio::task::spawn_blocking(move || {
-        let telemetry = telemetry::open(&DeviceSource::Auto, "doctor", &folder, false);
+        let telemetry = open(&DeviceSource::Auto, "doctor", &folder, false);
         let devices = telemetry.devices().len();
         let sample = telemetry.sample(&[]);
         let driver = Some(telemetry.driver_version()).filter(|version| !version.is_empty());
@@ -77,11 +77,11 @@ async fn look(data: &Path, url: Option<&str>) -> Result<Facts, Failure> {
             .count(),
         unusable: sample.unusable.into_iter().collect(),
         lacks_fabric: sample.devices.iter().any(|device| device.lacks_fabric),
-        engine: agent::runtime::docker::about()
+        engine: agent_docker::about()
             .await
             .map_err(|failure| failure.message),
         toolkit: said("nvidia-ctk", &["--version"]),
-        has_mps: agent::mps::is_there(),
+        has_mps: agent_runtime::mps::is_there(),
         wants_mps: settings::is_on(&set, "mps"),
         is_installed,
         is_shared,
@@ -90,8 +90,8 @@ async fn look(data: &Path, url: Option<&str>) -> Result<Facts, Failure> {
         python: said("python3", &["--version"]),
         has_environments: said("uv", &["--version"]).is_some()
             || said("python3", &["-c", "import ensurepip; print(1)"]).is_some(),
-        has_unified_control_groups: agent::host::has_unified_control_groups(),
-        has_writable_control_groups: agent::host::has_writable_control_groups(),
+        has_unified_control_groups: agent_host::info::has_unified_control_groups(),
+        has_writable_control_groups: agent_host::info::has_writable_control_groups(),
         disk_free_mib: sample.host.disk_free_mib,
         is_disk_full: sample.host.is_disk_full(),
         has_left,

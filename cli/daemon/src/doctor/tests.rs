@@ -1,8 +1,8 @@
 //! Tests of the findings: each fault is reported with a fix, and only faults that prevent runs are bad.
 
 use super::findings::*;
-use agent::runtime::docker::About;
-use agent::telemetry::Unusable;
+use agent_docker::About;
+use agent_telemetry::Unusable;
 use cli_output::Paint;
 use cli_output::escapes::Strip;
 

@@ -4,7 +4,7 @@
 //! A rule that cannot be read is an error. Without it, a file that was to stay on this machine would be uploaded.
 
 use crate::git::git;
-use agent::text;
+use agent_host::text;
 use cli_output::failure::{Failure, on_path};
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};

@@ -1,9 +1,9 @@
 //! One writer's journal on disk: its segments, how far it is acknowledged, and whether its process
 //! still lives. Knows no server. The same rules as the SDK's own sender, so that either may take over.
 
-use agent::blobs::is_sha256;
 use agent::journal::reader::{Cursor, is_writer, open, segments};
 use agent::journal::{lost, sequence_of};
+use agent_runtime::cache::blobs::is_sha256;
 use cli_output::failure::{Failure, on_path};
 use platform_proto::http::{JournalAnswer, RecordResult};
 use rustix::fs::{FlockOperation, flock};

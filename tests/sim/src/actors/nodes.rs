@@ -1,6 +1,6 @@
 //! GPU nodes: the real core of the agent, processes that outlive it, and its session to whoever leads.
 //!
-//! Stands in for `agent/src/supervisor.rs` and the launcher: what the agent records is on its disk
+//! Stands in for `agent/src/supervisor` and the launcher: what the agent records is on its disk
 //! before it acts, and a process goes on when its agent dies.
 
 use crate::Defect;

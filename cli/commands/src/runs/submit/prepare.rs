@@ -167,7 +167,7 @@ fn requirements(folder: &Path, named: &str) -> Result<String, Failure> {
         .allowed("a file within the folder")
     })?;
     let bytes = std::fs::read(&real).map_err(on_path("read", &real))?;
-    let read = agent::text::decode_requirements(&bytes).map_err(not_text(named));
+    let read = agent_host::text::decode_requirements(&bytes).map_err(not_text(named));
     read.map_err(|failure| failure.allowed("one requirement a line"))?;
     Ok(relative.to_string_lossy().into_owned())
 }

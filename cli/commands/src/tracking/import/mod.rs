@@ -126,8 +126,8 @@ fn prepare(folder: &Path, name: &str, asked: Option<Framework>) -> Result<Prepar
     let has_requirements = written.is_some();
     let requirements = match written {
         Some(written) => {
-            let written =
-                agent::text::decode_requirements(&written).map_err(not_text("requirements.txt"))?;
+            let written = agent_host::text::decode_requirements(&written)
+                .map_err(not_text("requirements.txt"))?;
             requirements::read(&written)?
         }
         None => manifest::requirements(&plan),

@@ -483,13 +483,16 @@ impl<'a> Node<'a> {
 
 /// What the agent's code names where it may die, in the order of the alphabet.
 fn deeds() -> BTreeSet<String> {
-    let agent = concat!(env!("CARGO_MANIFEST_DIR"), "/../../agent/src");
+    let agent = concat!(env!("CARGO_MANIFEST_DIR"), "/../../agent");
     let mut folders = vec![PathBuf::from(agent)];
     let mut deeds = BTreeSet::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).expect("the agent's code").flatten() {
             if entry.path().is_dir() {
                 folders.push(entry.path());
+                continue;
+            }
+            if entry.path().extension().is_none_or(|ending| ending != "rs") {
                 continue;
             }
             let code = fs::read_to_string(entry.path()).expect("code");

@@ -1,0 +1,763 @@
+//! What is asked of the engine for one attempt. Pure but for a look at the folders.
+//!
+//! The container gets no more than the process would: the agent's own user, no capabilities, no new
+//! privileges, the engine's own filter of system calls, a bound on processes, its own folders and the granted
+//! devices. All else that it sees it cannot change.
+
+use crate::daemon::capabilities::Ability;
+use crate::labels::Place;
+use crate::network::gang::GangNetwork;
+use agent_core::{Assignment, GrantedDevice};
+use agent_runtime::attempt::{Attempt, LaunchFailure, secrets, storage_failure};
+use agent_runtime::binds::Bind;
+use agent_runtime::mps::container::begin;
+use agent_runtime::{NodeContext, Places, api, command, gpus};
+use bollard::models::{
+    ContainerCreateBody, DeviceMapping, DeviceRequest, HealthConfig, HostConfig,
+    HostConfigCgroupnsModeEnum, HostConfigLogConfig, Mount, MountBindOptions, MountType,
+    ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
+};
+use platform_proto::loader::{self, LIBRARY_PATH};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Component, Path, PathBuf};
+
+/// Has the container's first process pass a signal on to all that its command has started: for whoever ends containers by
+/// way of the engine, as that does when it stops itself.
+const SIGNAL_ALL: &str = "TINI_KILL_PROCESS_GROUP";
+/// By which images get more of a node than its GPUs from NVIDIA's runtime and its hook: adapters, switches, and devices that
+/// reach the memory of others.
+const ASKED_OF_NVIDIA: [&str; 7] = [
+    "NVIDIA_GDRCOPY",
+    "NVIDIA_GDS",
+    "NVIDIA_IMEX_CHANNELS",
+    "NVIDIA_MIG_CONFIG_DEVICES",
+    "NVIDIA_MIG_MONITOR_DEVICES",
+    "NVIDIA_MOFED",
+    "NVIDIA_NVSWITCH",
+];
+const PYTHON_PATH: &str = "PYTHONPATH";
+pub(crate) const WORK: &str = "/platform/work";
+const SPOOL: &str = "/platform/spool";
+const SDK: &str = "/platform/sdk";
+const SERVE: &str = "/platform/serve";
+/// What a pipeline gets to reach the coordinators: its token, and the folder of the socket.
+const HOME: &str = "/platform/home";
+const API: &str = "/platform/api";
+/// As engines name the first link of a container's own network.
+const LINK: &str = "eth0";
+/// Where container engines put secrets, too.
+const SECRETS: &str = "/run/secrets";
+/// On the node's disk and not in memory: training unpacks there what it reads.
+const TEMPORARY: &str = "/tmp";
+/// Minor versions of Python 3 that images may have.
+const PYTHONS: std::ops::Range<u32> = 9..20;
+/// What programs write there are locks and sockets.
+const IN_MEMORY: [(&str, &str); 2] = [
+    ("/run", "rw,nosuid,nodev,size=16m,mode=1777"),
+    ("/var/tmp", "rw,nosuid,nodev,size=64m,mode=1777"),
+];
+
+/// By the socket, as the agent asks. `-c` of any Python.
+const ASK_WHETHER_READY: &str = "import os, socket
+asked = socket.socket(socket.AF_UNIX)
+asked.connect(os.environ['PLATFORM_SERVE_SOCKET'])
+asked.sendall(b'GET /v2/health/ready HTTP/1.0\\r\\n\\r\\n')
+raise SystemExit(b' 200 ' not in asked.recv(64))";
+
+/// Far above what training needs with all its loaders and threads, far below what a fork bomb needs to
+/// take the node.
+pub(crate) const LIMIT_PROCESSES: i64 = 16_384;
+pub(crate) const BRIDGE: &str = "bridge";
+/// Exceptions that a tenant may have from what containers are held to.
+const WRITABLE_ROOT: &str = "writable-root";
+const HOST_NETWORK: &str = "host-network";
+const MANY_PROCESSES: &str = "many-processes";
+const INFINIBAND: &str = "infiniband";
+/// Where the kernel has the devices by which programs reach such adapters themselves.
+const ADAPTERS: &str = "/dev/infiniband";
+/// The engine accepts no less.
+const LEAST_MEMORY_MIB: u64 = 6;
+
+/// Where the command starts, within the package; refused when it leaves it or is not there.
+pub(crate) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
+    let asked = Path::new(&attempt.assignment.workload.working_folder);
+    let stays = asked
+        .components()
+        .all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+    if !stays {
+        return Err(LaunchFailure::user(format!(
+            "working folder {asked:?} leaves the package; name a folder within it"
+        )));
+    }
+    if !attempt.work().join(asked).is_dir() {
+        return Err(LaunchFailure::user(format!(
+            "working folder {asked:?} is not in the package"
+        )));
+    }
+    Ok(Path::new(WORK).join(asked))
+}
+
+/// Gives the container of a pipeline its token. Other containers get none.
+pub(crate) fn introduce_pipeline(
+    attempt: &Attempt,
+    context: &NodeContext,
+) -> Result<(), LaunchFailure> {
+    let workload = &attempt.assignment.workload;
+    if workload.launch.pipeline.is_none() {
+        return Ok(());
+    }
+    let no_socket = || {
+        LaunchFailure::node("the agent has no socket by which a pipeline reaches the coordinators")
+    };
+    let coordinators = &*context.api.as_ref().ok_or_else(no_socket)?.coordinators;
+    let socket = Path::new(API).join(api::SOCKET);
+    api::introduce(
+        coordinators,
+        &attempt.folder,
+        &workload.token,
+        Some(&socket),
+    )
+    .map_err(|error| storage_failure(&attempt.folder, &error))
+}
+
+/// What [`loader::library_path`] answers.
+pub(crate) fn library_path<'a>(
+    whose: &str,
+    variables: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<Option<String>, LaunchFailure> {
+    loader::library_path(whose, variables).map_err(LaunchFailure::user)
+}
+
+/// The whole request.
+pub(crate) fn container(
+    attempt: &Attempt,
+    prepared: Prepared,
+    context: &NodeContext,
+    place: &Place,
+    ability: &Ability,
+    log_base: u64,
+) -> Result<ContainerCreateBody, LaunchFailure> {
+    let assignment = &attempt.assignment;
+    let workload = &assignment.workload;
+    let working_folder = working_folder(attempt)?;
+    let socket = attempt.socket();
+    let inside = socket.as_deref().and_then(Path::file_name);
+    let inside = inside.map(|name| Path::new(SERVE).join(name));
+    let gang_network = GangNetwork::of(assignment);
+    let master = gang_network.as_ref().map(GangNetwork::master);
+    let coordinators = context
+        .api
+        .as_ref()
+        .map(|socket| socket.coordinators.urls());
+    let places = Places {
+        work: Path::new(WORK),
+        spool: Path::new(SPOOL),
+        sdk: Path::new(SDK),
+        socket: inside.as_deref(),
+        secrets: (!workload.secrets.is_empty()).then_some(Path::new(SECRETS)),
+        link: match gang_network {
+            Some(_) => Some(LINK),
+            None => context.link.as_deref(),
+        },
+        master: master.as_deref(),
+        coordinators: &coordinators.unwrap_or_default(),
+    };
+    let mut environment = context.environment(attempt, places, &prepared.variables);
+    let real = real_devices(assignment);
+    environment.extend(told_to_nvidia(&real));
+    if workload.launch.pipeline.is_some() {
+        environment.insert("PLATFORM_HOME".to_owned(), HOME.to_owned());
+    }
+    if let Some(library_path) = prepared.library_path {
+        environment.insert(LIBRARY_PATH.to_owned(), library_path);
+    }
+    // The SDK stands there already, and what the run sets itself takes the place of what its image sets.
+    let of_image = prepared
+        .variables
+        .get(PYTHON_PATH)
+        .filter(|folders| !folders.is_empty());
+    if let Some(folders) = of_image.filter(|_| !workload.environment.contains_key(PYTHON_PATH)) {
+        let all = environment.entry(PYTHON_PATH.to_owned()).or_default();
+        *all = format!("{all}:{folders}");
+    }
+    let python = workload
+        .command
+        .first()
+        .filter(|_| workload.serves)
+        .cloned();
+    let command = command::patient(workload);
+    if matches!(command, Cow::Owned(_)) {
+        environment.insert(SIGNAL_ALL.to_owned(), "1".to_owned());
+    }
+    let command = command.into_owned();
+    let command = begin(attempt, TEMPORARY, command, &mut environment);
+    let name = place.name(assignment.key);
+    let mut host_config = host_config(attempt, context, ability);
+    if gang_network.is_some() {
+        host_config.network_mode = Some(name.clone());
+    }
+    let user = rustix::process::geteuid();
+    // Whatever home the image has cannot be written to, and libraries keep their caches there. Some ask for the name of
+    // a user that the image does not know.
+    for (name, value) in [("HOME", TEMPORARY), ("USER", "platform")] {
+        environment
+            .entry(name.to_owned())
+            .or_insert_with(|| value.to_owned());
+    }
+    // It sees no others, and there are programs that take numbers alone.
+    if !real.is_empty() {
+        let numbers: Vec<String> = (0..real.len()).map(|number| number.to_string()).collect();
+        environment.insert("CUDA_VISIBLE_DEVICES".to_owned(), numbers.join(","));
+    }
+    Ok(ContainerCreateBody {
+        image: Some(prepared.image),
+        // The command is the whole truth: an entry point of the image would change its meaning.
+        entrypoint: (!command.is_empty()).then_some(command),
+        env: Some(
+            environment
+                .into_iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect(),
+        ),
+        working_dir: Some(working_folder.display().to_string()),
+        // Files it writes into the bound folders belong to the agent then, which must remove them.
+        user: Some(format!(
+            "{}:{}",
+            user.as_raw(),
+            rustix::process::getegid().as_raw()
+        )),
+        labels: Some(place.labels(assignment, log_base)),
+        healthcheck: Some(health(python.as_deref())),
+        // By which an engine tells it to end, whatever its image would like.
+        stop_signal: Some("SIGTERM".to_owned()),
+        host_config: Some(host_config),
+        networking_config: gang_network.map(|network| network.endpoint(&name)),
+        ..ContainerCreateBody::default()
+    })
+}
+
+/// Makes the folders in which pip installs what a run asks it for, as nothing else of a container can be written to. Python
+/// looks for its own when it starts: made later, it would be seen by the run's next program alone.
+pub(crate) fn make_user_packages(home: &Path) -> std::io::Result<()> {
+    for minor in PYTHONS {
+        let packages = format!(".local/lib/python3.{minor}/site-packages");
+        std::fs::create_dir_all(home.join(packages))?;
+    }
+    Ok(())
+}
+
+/// Images made for GPUs ask for all of them in their variables, and an engine whose default runtime is NVIDIA's obeys.
+/// These are the last word.
+pub(crate) fn told_to_nvidia(devices: &[(String, u32)]) -> impl Iterator<Item = (String, String)> {
+    let ids: Vec<&str> = devices.iter().map(|(id, _)| id.as_str()).collect();
+    let visible = match ids.as_slice() {
+        [] => "void".to_owned(),
+        ids => ids.join(","),
+    };
+    let visible = ("NVIDIA_VISIBLE_DEVICES".to_owned(), visible);
+    let refused = ASKED_OF_NVIDIA.map(|name| (name.to_owned(), String::new()));
+    refused.into_iter().chain([visible])
+}
+
+/// For whoever looks at the node with the engine's own tools; the platform asks the socket itself. What an image
+/// checks by itself is about its own command, which does not run here. `python` is what a workload that serves is run by.
+pub(crate) fn health(python: Option<&str>) -> HealthConfig {
+    let Some(python) = python else {
+        return HealthConfig {
+            test: Some(vec!["NONE".to_owned()]),
+            ..HealthConfig::default()
+        };
+    };
+    let nanoseconds = |seconds: i64| Some(seconds * 1_000_000_000);
+    HealthConfig {
+        test: Some(
+            ["CMD", python, "-c", ASK_WHETHER_READY]
+                .map(str::to_owned)
+                .into(),
+        ),
+        interval: nanoseconds(30),
+        timeout: nanoseconds(5),
+        start_period: nanoseconds(60),
+        ..HealthConfig::default()
+    }
+}
+
+/// What every container is held to, whoever says what runs in it.
+pub(crate) fn held(limits: Limits, ability: &Ability) -> HostConfig {
+    let memory_bytes = memory_bytes(limits.memory_mib);
+    HostConfig {
+        nano_cpus: nano_cpus(limits.cpu_milli, ability),
+        memory: memory_bytes,
+        // The same amount: no swap beside it.
+        memory_swap: memory_bytes,
+        pids_limit: Some(LIMIT_PROCESSES),
+        cap_drop: Some(vec!["ALL".to_owned()]),
+        security_opt: Some(vec!["no-new-privileges".to_owned()]),
+        ipc_mode: Some("private".to_owned()),
+        cgroupns_mode: Some(HostConfigCgroupnsModeEnum::PRIVATE),
+        restart_policy: Some(RestartPolicy {
+            name: Some(RestartPolicyNameEnum::NO),
+            maximum_retry_count: None,
+        }),
+        // It is copied as it is written, so this is what may come while no agent runs.
+        log_config: Some(HostConfigLogConfig {
+            typ: Some("json-file".to_owned()),
+            config: Some(
+                [("max-size", "512m"), ("max-file", "2")]
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .into(),
+            ),
+        }),
+        ..HostConfig::default()
+    }
+}
+
+fn host_config(attempt: &Attempt, context: &NodeContext, ability: &Ability) -> HostConfig {
+    let assignment = &attempt.assignment;
+    let limits = Limits::of(assignment, context.devices, ability);
+    let mut mounts = vec![
+        bind(&attempt.work(), WORK, false),
+        bind(&attempt.spool(), SPOOL, false),
+        bind(&attempt.temporary(), TEMPORARY, false),
+        bind(&context.sdk, SDK, true),
+    ];
+    // The folder and not the socket, which the workload has yet to make.
+    if let Some(folder) = attempt.socket().as_deref().and_then(Path::parent) {
+        mounts.push(bind(folder, SERVE, false));
+    }
+    if let Some(folder) = secrets::folder(attempt) {
+        mounts.push(bind(&folder, SECRETS, true));
+    }
+    if let (Some(socket), Some(_)) = (&context.api, &assignment.workload.launch.pipeline) {
+        mounts.push(bind(&attempt.folder.join(api::HOME), HOME, true));
+        mounts.push(bind(&socket.folder, API, true));
+    }
+    mounts.extend(context.binds.shown.iter().map(mount));
+    let adapters = match has(assignment, INFINIBAND) {
+        true => adapters(ADAPTERS),
+        false => Vec::new(),
+    };
+    let request = device_request(&real_devices(assignment), &ability.cdi_devices);
+    // What a hook lets a container use is forgotten when systemd is told of new units, unless the engine knows of it.
+    let nodes = match &request {
+        Some(request) if request.driver.is_none() => gpus::nodes(&real_devices(assignment)),
+        _ => Vec::new(),
+    };
+    let nodes = nodes.into_iter().map(device_mapping);
+    let held = held(limits, ability);
+    HostConfig {
+        mounts: Some(mounts),
+        device_requests: request.map(|request| vec![request]),
+        // An adapter reads and writes memory by itself, which has to stay where it is.
+        ulimits: (!adapters.is_empty()).then(|| vec![unlimited("memlock")]),
+        devices: Some(adapters.into_iter().chain(nodes).collect()),
+        // Data loaders pass tensors through it, and the engine's default of 64 MiB is never enough. What is stored there
+        // counts against the memory limit.
+        shm_size: memory_bytes(assignment.workload.launch.shm_size_mib.unwrap_or(0))
+            .or(held.memory),
+        pids_limit: held.pids_limit.filter(|_| !has(assignment, MANY_PROCESSES)),
+        readonly_rootfs: Some(!has(assignment, WRITABLE_ROOT)),
+        tmpfs: Some(
+            IN_MEMORY
+                .map(|(folder, options)| (folder.to_owned(), options.to_owned()))
+                .into(),
+        ),
+        // Without one the workload would be process 1, which ignores SIGTERM and reaps no orphans.
+        init: Some(true),
+        network_mode: Some(network(assignment, ability).to_owned()),
+        ..held
+    }
+}
+
+/// The devices by which programs use adapters, at the same places inside. Those by which the fabric is run are beside
+/// them, and folders of links.
+fn adapters(folder: &str) -> Vec<DeviceMapping> {
+    let devices = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let is_for_all = |name: &str| name.starts_with("uverbs") || name == "rdma_cm";
+    let devices = devices.filter(|entry| entry.file_name().to_str().is_some_and(is_for_all));
+    let paths = devices.map(|entry| entry.path().display().to_string());
+    paths.map(device_mapping).collect()
+}
+
+/// At the same place inside.
+fn device_mapping(path: String) -> DeviceMapping {
+    DeviceMapping {
+        path_on_host: Some(path.clone()),
+        path_in_container: Some(path),
+        cgroup_permissions: Some("rw".to_owned()),
+    }
+}
+
+fn unlimited(name: &str) -> ResourcesUlimits {
+    ResourcesUlimits {
+        name: Some(name.to_owned()),
+        soft: Some(-1),
+        hard: Some(-1),
+    }
+}
+
+/// As the engine is asked for it. What is mounted below the folder stays out: engines before 25 would let
+/// containers write there.
+fn mount(bind: &Bind) -> Mount {
+    let folder = bind.folder.display().to_string();
+    Mount {
+        typ: Some(MountType::BIND),
+        source: Some(folder.clone()),
+        target: Some(folder),
+        read_only: Some(!bind.is_writable),
+        bind_options: Some(MountBindOptions {
+            non_recursive: Some(true),
+            ..MountBindOptions::default()
+        }),
+        ..Mount::default()
+    }
+}
+
+fn bind(source: &Path, target: &str, read_only: bool) -> Mount {
+    Mount {
+        typ: Some(MountType::BIND),
+        source: Some(
+            std::path::absolute(source)
+                .unwrap_or_else(|_| source.to_owned())
+                .display()
+                .to_string(),
+        ),
+        target: Some(target.to_owned()),
+        read_only: Some(read_only),
+        ..Mount::default()
+    }
+}
+
+/// Whether its tenant has this exception.
+fn has(assignment: &Assignment, exception: &str) -> bool {
+    let exceptions = &assignment.workload.exceptions;
+    exceptions.iter().any(|one| one == exception)
+}
+
+/// Whether it shares the engine's bridge with other containers.
+pub(crate) fn is_on_bridge(assignment: &Assignment, ability: &Ability) -> bool {
+    GangNetwork::of(assignment).is_none() && network(assignment, ability) == BRIDGE
+}
+
+/// A gang's members speak on ports that no one published; they share the node's network where they have none of their
+/// own.
+fn network(assignment: &Assignment, ability: &Ability) -> &'static str {
+    match assignment.member_count {
+        0 | 1 => network_alone(assignment, ability),
+        _ => "host",
+    }
+}
+
+/// Whoever is alone has the node's by an exception only, also where the engine has no bridge.
+pub(crate) fn network_alone(assignment: &Assignment, ability: &Ability) -> &'static str {
+    if has(assignment, HOST_NETWORK) {
+        "host"
+    } else if ability.bridge.is_none() {
+        "none"
+    } else {
+        BRIDGE
+    }
+}
+
+/// What a container may have of its node's memory and processors; 0: it is not known what there is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Limits {
+    pub(crate) memory_mib: u64,
+    cpu_milli: u64,
+}
+
+impl Limits {
+    /// What was asked for, or else the part of the node that its devices are of the node's, and at least what belongs
+    /// to one. An eighth of the memory stays with the node itself.
+    pub(crate) fn of(assignment: &Assignment, devices: u32, ability: &Ability) -> Self {
+        let device = u64::from(GrantedDevice::WHOLE_MILLI);
+        let whole = u64::from(devices) * device;
+        let granted = assignment.devices.iter().filter(|device| !device.simulated);
+        let granted: u64 = granted.map(|device| u64::from(device.share_milli)).sum();
+        let part = granted.clamp(device.min(whole), whole);
+        let of_node = |amount: u64| match whole {
+            0 => amount,
+            whole => amount * part / whole,
+        };
+        let or_else = |asked: u64, part: u64| if asked > 0 { asked } else { part };
+        Self {
+            memory_mib: or_else(assignment.memory_mib, of_node(ability.memory_mib / 8 * 7)),
+            cpu_milli: or_else(assignment.cpu_milli, of_node(ability.cpu_milli)),
+        }
+    }
+}
+
+fn memory_bytes(memory_mib: u64) -> Option<i64> {
+    let mib = i64::try_from(memory_mib.max(LEAST_MEMORY_MIB)).ok()?;
+    (memory_mib > 0).then(|| mib.saturating_mul(1 << 20))
+}
+
+/// The engine refuses more processors than the machine has, and any limit where it can hold nobody to it.
+fn nano_cpus(cpu_milli: u64, ability: &Ability) -> Option<i64> {
+    let milli = match ability.cpu_milli {
+        _ if ability.lacks.processors => 0,
+        0 => cpu_milli,
+        machine => cpu_milli.min(machine),
+    };
+    i64::try_from(milli.saturating_mul(1_000_000))
+        .ok()
+        .filter(|nano| *nano > 0)
+}
+
+/// Whether it is to be given something that exists.
+pub(crate) fn has_real_devices(assignment: &Assignment) -> bool {
+    !real_devices(assignment).is_empty()
+}
+
+/// Id and index of the granted devices that exist.
+fn real_devices(assignment: &Assignment) -> Vec<(String, u32)> {
+    assignment
+        .devices
+        .iter()
+        .filter(|device| !device.simulated)
+        .map(|device| (device.id.clone(), device.index))
+        .collect()
+}
+
+/// By CDI where the engine has found every device under a name of ours, else by NVIDIA's runtime hook.
+fn device_request(
+    devices: &[(String, u32)],
+    cdi_devices: &BTreeSet<String>,
+) -> Option<DeviceRequest> {
+    if devices.is_empty() {
+        return None;
+    }
+    // Only by UUID: the order of indexes is another one for each reader.
+    let by_cdi: Vec<String> = devices
+        .iter()
+        .map(|(id, _)| format!("nvidia.com/gpu={id}"))
+        .collect();
+    if by_cdi.iter().all(|name| cdi_devices.contains(name)) {
+        return Some(DeviceRequest {
+            driver: Some("cdi".to_owned()),
+            device_ids: Some(by_cdi),
+            ..DeviceRequest::default()
+        });
+    }
+    Some(DeviceRequest {
+        device_ids: Some(devices.iter().map(|(id, _)| id.clone()).collect()),
+        capabilities: Some(vec![vec!["gpu".to_owned()]]),
+        ..DeviceRequest::default()
+    })
+}
+
+/// Behind a limit that there is none of.
+const BY_KERNEL: &str = ", for this node's kernel lets the engine set none";
+
+/// What is enforced for this assignment, and what that does not cover.
+pub(crate) fn enforcement(
+    assignment: &Assignment,
+    context: &NodeContext,
+    ability: &Ability,
+) -> String {
+    let limits = Limits::of(assignment, context.devices, ability);
+    let whose = |asked: u64| {
+        if asked > 0 {
+            ""
+        } else {
+            ", its part of the node's"
+        }
+    };
+    let mut words = vec!["container".to_owned()];
+    if real_devices(assignment).is_empty() {
+        words.push(if assignment.devices.is_empty() {
+            "no device is visible".to_owned()
+        } else {
+            "simulated devices, nothing to enforce".to_owned()
+        });
+    } else {
+        words.push("only the granted devices are visible".to_owned());
+    }
+    words.push(match limits.memory_mib {
+        _ if ability.lacks.memory => format!("no memory limit{BY_KERNEL}"),
+        0 => "no memory limit".to_owned(),
+        limit => {
+            let whose = whose(assignment.memory_mib);
+            format!("memory limit {limit} MiB by cgroup{whose}")
+        }
+    });
+    words.push(match limits.cpu_milli {
+        _ if ability.lacks.processors => format!("no cpu limit{BY_KERNEL}"),
+        0 => "no cpu limit".to_owned(),
+        limit => {
+            let whose = whose(assignment.cpu_milli);
+            format!(
+                "cpu limit {}.{:03} by cgroup{whose}",
+                limit / 1_000,
+                limit % 1_000
+            )
+        }
+    });
+    if ability.lacks.processes {
+        words.push(format!("no limit of processes{BY_KERNEL}"));
+    }
+    if GangNetwork::of(assignment).is_some() {
+        words.push("its gang has a network of its own".to_owned());
+    } else {
+        match network(assignment, ability) {
+            "host" => words.push("the node's network is shared".to_owned()),
+            "none" => words.push(
+                "no network, for this node's engine has no bridge (to share the node's: platform tenants allow TENANT \
+                 host-network --reason TEXT)"
+                    .to_owned(),
+            ),
+            _ => {}
+        }
+    }
+    if !context.binds.shown.is_empty() {
+        let binds: Vec<String> = context.binds.shown.iter().map(Bind::to_string).collect();
+        words.push(format!("folders of the node: {}", binds.join(", ")));
+    }
+    words.push("disk use is not limited".to_owned());
+    if !assignment.workload.exceptions.is_empty() {
+        let exceptions = assignment.workload.exceptions.join(", ");
+        words.push(format!("exceptions of its tenant: {exceptions}"));
+    }
+    words.join("; ")
+}
+
+/// What a container is made from.
+#[derive(Debug, Clone)]
+pub(crate) struct Prepared {
+    pub(crate) image: String,
+    /// Where it looks for libraries, if that is said anywhere.
+    pub(crate) library_path: Option<String>,
+    /// The variables that its image sets.
+    pub(crate) variables: BTreeMap<String, String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::daemon::capabilities::Lacks;
+    use agent_core::Key;
+    use agent_core::{Intent, Workload};
+
+    #[test]
+    fn devices_are_asked_for_by_cdi_only_where_the_engine_knows_each_uuid() {
+        let devices = [("GPU-a".to_owned(), 0), ("GPU-b".to_owned(), 1)];
+        let both: BTreeSet<String> = ["nvidia.com/gpu=GPU-a", "nvidia.com/gpu=GPU-b"]
+            .map(str::to_owned)
+            .into();
+        let request = device_request(&devices, &both).unwrap();
+        assert_eq!(request.driver.as_deref(), Some("cdi"));
+        let one = BTreeSet::from(["nvidia.com/gpu=GPU-a".to_owned()]);
+        for known in [one, BTreeSet::new()] {
+            let request = device_request(&devices, &known).unwrap();
+            assert_eq!(request.driver, None);
+            let ids = request.device_ids.unwrap();
+            assert_eq!(ids, ["GPU-a", "GPU-b"]);
+            assert_eq!(request.capabilities.unwrap(), [["gpu"]]);
+        }
+        assert_eq!(device_request(&[], &both), None);
+    }
+
+    #[test]
+    fn every_adapter_of_the_node_is_at_its_own_place_in_a_container_that_may_have_them() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["uverbs0", "umad0", "by-path"] {
+            std::fs::write(folder.path().join(name), "").unwrap();
+        }
+        let place = folder.path().join("uverbs0").display().to_string();
+        let expected = DeviceMapping {
+            path_on_host: Some(place.clone()),
+            path_in_container: Some(place),
+            cgroup_permissions: Some("rw".to_owned()),
+        };
+        assert_eq!(adapters(&folder.path().display().to_string()), [expected]);
+        assert_eq!(adapters("/no/such/folder"), []);
+    }
+
+    #[test]
+    fn limits_are_left_out_when_not_asked_for_and_never_above_the_machine() {
+        assert_eq!(memory_bytes(0), None);
+        assert_eq!(memory_bytes(1), Some(6 << 20));
+        assert_eq!(memory_bytes(64), Some(64 << 20));
+        let nano_cpus = |asked_milli, cpu_milli, processors| {
+            let lacks = Lacks {
+                processors,
+                ..Lacks::default()
+            };
+            let ability = Ability {
+                cpu_milli,
+                lacks,
+                ..Ability::default()
+            };
+            nano_cpus(asked_milli, &ability)
+        };
+        assert_eq!(nano_cpus(0, 2_000, false), None);
+        assert_eq!(nano_cpus(500, 2_000, false), Some(500_000_000));
+        assert_eq!(nano_cpus(8_000, 2_000, false), Some(2_000_000_000));
+        assert_eq!(nano_cpus(8_000, 0, false), Some(8_000_000_000));
+        // The engine would refuse the container.
+        assert_eq!(nano_cpus(500, 2_000, true), None);
+    }
+
+    #[test]
+    fn who_asks_for_no_limits_gets_the_part_of_the_node_that_its_devices_are() {
+        let ability = Ability {
+            cpu_milli: 64_000,
+            memory_mib: 800_000,
+            ..Ability::default()
+        };
+        let limits = |devices, granted_milli, memory_mib| {
+            let device = GrantedDevice {
+                id: "GPU-1".to_owned(),
+                index: 0,
+                share_milli: granted_milli,
+                memory_mib: 0,
+                model: "H100-80G".to_owned(),
+                simulated: granted_milli == 0,
+            };
+            let assignment = Assignment {
+                key: Key {
+                    run: 17,
+                    attempt: 1,
+                    member: 0,
+                },
+                epoch: 1,
+                intent: Intent::Run,
+                stop_reason: String::new(),
+                grace_ms: 0,
+                stop_warning_ms: 0,
+                workload: Workload::default(),
+                devices: vec![device],
+                member_count: 1,
+                member_nodes: Vec::new(),
+                master_address: None,
+                gang_addresses: Vec::new(),
+                fence: false,
+                cpu_milli: 0,
+                memory_mib,
+                notice: String::new(),
+                taken_us: None,
+            };
+            let limits = Limits::of(&assignment, devices, &ability);
+            (limits.memory_mib, limits.cpu_milli)
+        };
+        assert_eq!(limits(8, 4_000, 0), (350_000, 32_000));
+        assert_eq!(limits(8, 4_000, 900), (900, 32_000));
+        assert_eq!(limits(8, 250, 0), (87_500, 8_000));
+        assert_eq!(limits(8, 0, 0), (87_500, 8_000));
+        assert_eq!(limits(0, 0, 0), (700_000, 64_000));
+    }
+
+    #[test]
+    fn two_agents_name_the_containers_of_the_same_run_differently() {
+        let key = Key {
+            run: 17,
+            attempt: 1,
+            member: 0,
+        };
+        let one = Place::new(Path::new("/nowhere/one"), "rig").name(key);
+        let other = Place::new(Path::new("/nowhere/other"), "rig").name(key);
+        assert!(one.starts_with("platform-run-17-1-0-"), "{one}");
+        assert_ne!(one, other);
+    }
+}

@@ -1,0 +1,103 @@
+//! What the container engine of this node can do. It is asked again when it has been restarted.
+
+use super::errors::{ENGINE, away, is_absent};
+use super::storage::Store;
+use crate::toolkit;
+use agent_host::crash_points::around;
+use agent_runtime::attempt::LaunchFailure;
+use bollard::Docker;
+use bollard::errors::Error;
+use bollard::models::{NetworkInspect, SystemInfo};
+use bollard::query_parameters::InspectNetworkOptions;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Option of a bridge network that names its link on the node.
+pub(crate) const BRIDGE_LINK: &str = "com.docker.network.bridge.name";
+/// An engine that lives answers its ping at once; one that does not must not hold up the agent's start.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What an engine can do.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Ability {
+    /// Processors of the machine, in thousandths; 0: unknown.
+    pub(crate) cpu_milli: u64,
+    /// Memory of the machine.
+    pub(crate) memory_mib: u64,
+    /// The link of its bridge network, if it has one.
+    pub(crate) bridge: Option<String>,
+    /// Whether containers on that have addresses of IPv6.
+    pub(crate) has_ipv6: bool,
+    /// Names under which devices can be had by CDI; empty on engines that know no CDI.
+    pub(crate) cdi_devices: BTreeSet<String>,
+    pub(crate) lacks: Lacks,
+    pub(crate) store: Store,
+}
+
+/// Limits that the machine's kernel does not have, or not for the control groups that the engine uses. It refuses some
+/// that are asked for nevertheless, and forgets about others.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Lacks {
+    pub(crate) processors: bool,
+    pub(crate) memory: bool,
+    pub(crate) processes: bool,
+}
+
+/// Asks an engine what it can do, and what else it says of itself.
+pub(crate) async fn ask(client: &Docker) -> Result<(Ability, SystemInfo), LaunchFailure> {
+    let asked = tokio::time::timeout(CONNECT_TIMEOUT, async {
+        let _place = around(ENGINE, "tell what it can do");
+        // The version is kept for all who share the connection.
+        client.clone().negotiate_version().await?;
+        let about = client.info().await?;
+        let bridge = client
+            .inspect_network("bridge", None::<InspectNetworkOptions>)
+            .await;
+        let link = |network: NetworkInspect| {
+            let has_ipv6 = network.enable_ipv6.unwrap_or(false);
+            let link = network
+                .options
+                .and_then(|mut options| options.remove(BRIDGE_LINK));
+            (link.unwrap_or_else(|| "docker0".to_owned()), has_ipv6)
+        };
+        // Who has no network of their own has the node's: that must not come of one question that went wrong.
+        let bridge = match bridge {
+            Ok(network) => Some(link(network)),
+            Err(error) if is_absent(&error) => None,
+            Err(error) => return Err(error),
+        };
+        Ok::<_, Error>((about, bridge))
+    });
+    let silent = |_| {
+        let seconds = CONNECT_TIMEOUT.as_secs();
+        LaunchFailure::node(format!(
+            "the Docker engine of this node did not answer within {seconds} s"
+        ))
+    };
+    let (mut about, bridge) = asked.await.map_err(silent)?.map_err(away)?;
+    let listed = about.discovered_devices.take().unwrap_or_default();
+    let listed = listed.into_iter();
+    let listed = listed.filter(|device| device.source.as_deref() == Some("cdi"));
+    let mut cdi_devices: BTreeSet<String> = listed.filter_map(|device| device.id).collect();
+    let folders = about.cdi_spec_dirs.as_ref();
+    let reads_cdi = folders.is_some_and(|folders| !folders.is_empty());
+    if cdi_devices.is_empty() && reads_cdi {
+        // Before 28.2 the engine takes them and does not say which there are.
+        cdi_devices = toolkit::cdi_devices().await;
+    }
+    let positive = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
+    let ability = Ability {
+        cpu_milli: positive(about.ncpu).unwrap_or(0) * 1_000,
+        memory_mib: positive(about.mem_total).unwrap_or(0) >> 20,
+        has_ipv6: bridge.as_ref().is_some_and(|(_, has_ipv6)| *has_ipv6),
+        bridge: bridge.map(|(link, _)| link),
+        cdi_devices,
+        lacks: Lacks {
+            processors: about.cpu_cfs_quota == Some(false),
+            memory: about.memory_limit == Some(false),
+            processes: about.pids_limit == Some(false),
+        },
+        store: Store::of(&about),
+    };
+    Ok((ability, about))
+}

@@ -1,0 +1,40 @@
+//! Failed requests to the Docker daemon: their status and message, and when to retry them.
+
+use agent_runtime::attempt::LaunchFailure;
+use bollard::errors::Error;
+use std::time::Duration;
+
+/// Kind of the places at which an agent under test dies.
+pub(crate) const ENGINE: &str = "ask the engine to";
+/// Between two questions to an engine that does not answer: it may be restarting.
+pub(crate) const RETRY: Duration = Duration::from_secs(1);
+/// How often a signal or a removal is tried while the engine does not answer.
+pub(crate) const TRIES: u32 = 30;
+
+/// The engine's answer to a question about something that is not there.
+pub(crate) fn is_absent(error: &Error) -> bool {
+    status(error) == Some(404)
+}
+
+pub(crate) fn status(error: &Error) -> Option<u16> {
+    match error {
+        Error::DockerResponseServerError { status_code, .. } => Some(*status_code),
+        _ => None,
+    }
+}
+
+/// The engine's own words, without the client's.
+pub(crate) fn words(error: Error) -> String {
+    match error {
+        Error::DockerResponseServerError { message, .. } => message,
+        Error::DockerStreamError { error } => error,
+        other => other.to_string(),
+    }
+}
+
+pub(crate) fn away(error: Error) -> LaunchFailure {
+    LaunchFailure::node(format!(
+        "the Docker engine of this node does not answer: {}",
+        words(error)
+    ))
+}

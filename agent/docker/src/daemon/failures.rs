@@ -1,0 +1,492 @@
+//! Words of the engine and of registries, told apart: whose fault, and what to do.
+//!
+//! Pure. What a spec or an image can cause at will (a mistyped image, a registry that is not there, a file where a folder
+//! belongs) is the user's fault, or one bad spec would cordon node after node. A full disk and a missing driver are the
+//! node's.
+
+use agent_core::Exit;
+use agent_runtime::attempt::LaunchFailure;
+
+const NO_SPACE: [&str; 2] = ["no space left on device", "disk quota exceeded"];
+const UNREACHABLE: [&str; 12] = [
+    "dial tcp",
+    "no such host",
+    "i/o timeout",
+    "connection refused",
+    "connection reset",
+    "network is unreachable",
+    "tls handshake",
+    "context deadline exceeded",
+    "client.timeout",
+    "temporary failure in name resolution",
+    "server misbehaving",
+    "unexpected eof",
+];
+/// The registry is there, and cannot serve anybody now.
+const BUSY: [&str; 7] = [
+    "too many requests",
+    "toomanyrequests",
+    "internal server error",
+    "bad gateway",
+    "service unavailable",
+    "gateway timeout",
+    "gateway time-out",
+];
+const REFUSED: [&str; 6] = [
+    "403 forbidden",
+    "access denied",
+    "unauthorized",
+    "authentication required",
+    "no basic auth credentials",
+    "access forbidden",
+];
+const ABSENT: [&str; 5] = [
+    "manifest unknown",
+    "manifest for",
+    "http 404",
+    "repository does not exist",
+    "not found",
+];
+/// In the words of pip.
+const INDEX_UNREACHABLE: [&str; 7] = [
+    "failed to establish a new connection",
+    "name resolution",
+    "name or service not known",
+    "connection refused",
+    "connection reset",
+    "timed out",
+    "certificate verify failed",
+];
+const BAD_NAME: [&str; 3] = [
+    "invalid reference format",
+    "invalid repository name",
+    "must be lowercase",
+];
+
+fn one_of(message: &str, patterns: &[&str]) -> bool {
+    let message = message.to_ascii_lowercase();
+    patterns.iter().any(|pattern| message.contains(pattern))
+}
+
+fn full(image: &str, message: &str) -> LaunchFailure {
+    LaunchFailure::node(format!(
+        "image {image}: the node's disk is full ({message}); free some space under the engine's data folder"
+    ))
+}
+
+/// Whether a pull that failed so may well succeed in a moment.
+pub(crate) fn may_pass(message: &str) -> bool {
+    !one_of(message, &NO_SPACE) && (one_of(message, &UNREACHABLE) || one_of(message, &BUSY))
+}
+
+/// Why an image could not be pulled.
+pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
+    let message = message.trim();
+    if one_of(message, &NO_SPACE) {
+        full(image, message)
+    } else if one_of(message, &BAD_NAME) {
+        LaunchFailure::user(format!(
+            "image {image:?} is not a name ({message}); write such as registry.example/team/image:tag"
+        ))
+    } else if one_of(message, &UNREACHABLE) {
+        LaunchFailure::user(format!(
+            "image {image} is not on this node and its registry cannot be reached ({message}); check the name, or load the image on the node"
+        ))
+    } else if one_of(message, &BUSY) {
+        LaunchFailure::user(format!(
+            "image {image}: its registry serves nobody now ({message}); run it again later, or load the image on the node"
+        ))
+    } else if one_of(message, &REFUSED) {
+        LaunchFailure::user(format!(
+            "image {image}: the registry refuses access, or has no such repository ({message}); check the name, or log its nodes in (see Private images in docs/nodes.md)"
+        ))
+    } else if one_of(message, &ABSENT) {
+        LaunchFailure::user(format!(
+            "image {image}: the registry has no such image ({message}); check name and tag"
+        ))
+    } else {
+        LaunchFailure::user(format!("image {image} cannot be pulled: {message}"))
+    }
+}
+
+/// Why a name is none.
+pub(crate) fn name(image: &str) -> LaunchFailure {
+    LaunchFailure::user(format!(
+        "image {image:?} is not a name; write such as {}",
+        platform_proto::images::EXAMPLE
+    ))
+}
+
+/// Why an image cannot start a run: it has no such program.
+pub(crate) fn lacks(image: &str, program: &str, why: &str) -> LaunchFailure {
+    LaunchFailure::user(format!(
+        "image {image} has no {program}, {why}: take an image that has it, or name the program by its full path"
+    ))
+}
+
+/// Why nothing can be installed on an image: the installer did not start.
+pub(crate) fn installer(image: &str, message: &str) -> LaunchFailure {
+    if one_of(message, &["executable file not found"]) {
+        return LaunchFailure::user(format!(
+            "image {image} has no python3, so nothing can be installed on it ({}); choose one with Python and pip, or \
+             install nothing: --no-requirements",
+            message.trim()
+        ));
+    }
+    start(message).about(&format!("nothing can be installed on image {image}"))
+}
+
+/// How an installer ends whose pip was killed.
+const PIP_KILLED: i32 = 247;
+
+/// Why packages could not be installed on an image. `said` is the end of what the installer wrote, which anybody's package
+/// may have: whether the engine's disk `is_full` is for the node to say.
+pub(crate) fn install(image: &str, exit: &Exit, said: &str, is_full: bool) -> LaunchFailure {
+    let is_killed = matches!(
+        exit,
+        Exit::OutOfMemory { .. } | Exit::Signaled { signal: 9 } | Exit::Exited { code: PIP_KILLED }
+    );
+    if is_full && one_of(said, &NO_SPACE) {
+        full(image, said)
+    } else if is_killed {
+        LaunchFailure::user(format!(
+            "installing requirements on image {image} was ended, most likely for the memory that it took, which is the \
+             run's own: ask for more with --memory: {said}"
+        ))
+    } else if one_of(said, &INDEX_UNREACHABLE) {
+        LaunchFailure::user(format!(
+            "installing requirements on image {image} failed: the package index cannot be reached from a container; \
+             the agent passes on the PIP_ and proxy variables of its own environment: {said}"
+        ))
+    } else {
+        LaunchFailure::user(format!(
+            "installing requirements on image {image} failed: {said}"
+        ))
+    }
+}
+
+/// Why no image could be made of what was installed.
+pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
+    let message = message.trim();
+    if one_of(message, &NO_SPACE) {
+        full(image, message)
+    } else if one_of(message, &["file does not exist"]) {
+        LaunchFailure::user(format!(
+            "what was installed on image {image} is not there any more ({message}); it must have no volume at /opt"
+        ))
+    } else {
+        LaunchFailure::node(format!(
+            "the engine cannot build an environment on image {image}: {message}"
+        ))
+    }
+}
+
+/// What a run or its image brings with it: all the words by which the engine, its runtime or NVIDIA's hook say so, what
+/// that means, and what to do about it.
+const BROUGHT: [(&[&str], &str, &str); 9] = [
+    (
+        &["requirement"],
+        "the image asks for another driver or GPU than this node has",
+        "take one that is made for an earlier CUDA, or a pool with a newer driver",
+    ),
+    (
+        &["unsupported capabilities"],
+        "NVIDIA_DRIVER_CAPABILITIES names something that the driver does not know",
+        "set it to compute,utility",
+    ),
+    (
+        &["file creation failed", "file exists"],
+        "the image has files in it that come with the node's driver",
+        "take them out",
+    ),
+    (
+        &["not a directory"],
+        "the image has a file where runs have a folder",
+        "leave /platform, /opt/platform, /run, /tmp and /var/tmp to the node",
+    ),
+    (
+        &["exec: \"", "permission denied"],
+        "the image does not let everybody start the command",
+        "make it executable for all, and its folders as well",
+    ),
+    (
+        &["argument list too long"],
+        "the command or a variable is longer than the 128 KiB that Linux takes",
+        "put it into a file",
+    ),
+    (
+        &["memory limit too low"],
+        "nothing starts in so little memory",
+        "ask for more with --memory",
+    ),
+    (
+        &["no command specified"],
+        "neither the run nor its image says what to start",
+        "name a command",
+    ),
+    (
+        &["invalid environment variable"],
+        "a variable has no name",
+        "take it out",
+    ),
+];
+
+/// Why a container could not be created or started.
+pub(crate) fn start(message: &str) -> LaunchFailure {
+    let message = message.trim();
+    let says = |&word: &&str| one_of(message, &[word]);
+    let brought = BROUGHT.iter().find(|(words, ..)| words.iter().all(says));
+    if one_of(message, &NO_SPACE) {
+        LaunchFailure::node(format!(
+            "the node's disk is full ({message}); free some space under the engine's data folder"
+        ))
+    } else if one_of(
+        message,
+        &[
+            "could not select device driver",
+            "unknown or invalid runtime name",
+            "cdi device",
+            "exec: \"nvidia-container-",
+        ],
+    ) {
+        LaunchFailure::node(format!(
+            "the engine cannot give devices to containers ({message}); install the NVIDIA container toolkit on the node"
+        ))
+    } else if let Some((_, why, remedy)) = brought {
+        LaunchFailure::user(format!("{why} ({message}); {remedy}"))
+    } else if one_of(message, &["libnvidia", "libcuda", "nvidia_drv", "nvidia-"])
+        && one_of(message, &["no such file"])
+    {
+        LaunchFailure::node(format!(
+            "the engine looks for another version of the driver than this node has ({message}): write down anew what \
+             there is, with nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
+        ))
+    } else if one_of(message, &["bind source path does not exist"]) {
+        LaunchFailure::node(format!(
+            "a folder that containers see is not there ({message}); mount it, or take it out of the agent's settings"
+        ))
+    } else if one_of(message, &["docker-init"]) {
+        LaunchFailure::node(format!(
+            "the engine has no docker-init ({message}); install tini on the node"
+        ))
+    } else if one_of(message, &["no such image"]) {
+        LaunchFailure::user(format!(
+            "{message}; it was removed from the node after it had been found there"
+        ))
+    } else if one_of(message, &["executable file not found", "exec format error"]) {
+        LaunchFailure::user(format!("the image cannot run the command: {message}"))
+    } else {
+        LaunchFailure::node(format!("the engine cannot start the container: {message}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pull_says_what_went_wrong_and_whose_fault_it_is() {
+        let table = [
+            (
+                "manifest for a:1 not found: manifest unknown: manifest unknown",
+                "no such image",
+                false,
+            ),
+            (
+                "pull access denied for a, repository does not exist or may require 'docker login': denied",
+                "refuses access",
+                false,
+            ),
+            (
+                "Head \"https://r.example/v2/a/manifests/1\": no basic auth credentials",
+                "refuses access",
+                false,
+            ),
+            (
+                "write /var/lib/docker/tmp/x: no space left on device",
+                "disk is full",
+                true,
+            ),
+            (
+                "Get \"https://r.example/v2/\": dial tcp: lookup r.example: no such host",
+                "cannot be reached",
+                false,
+            ),
+            (
+                "Get \"https://r.example/v2/\": net/http: TLS handshake timeout",
+                "cannot be reached",
+                false,
+            ),
+            (
+                "received unexpected HTTP status: 503 Service Unavailable",
+                "serves nobody now",
+                false,
+            ),
+            (
+                "received unexpected HTTP status: 403 Forbidden",
+                "refuses access",
+                false,
+            ),
+            ("invalid reference format", "is not a name", false),
+            ("something new", "something new", false),
+        ];
+        for (message, says, node_fault) in table {
+            let failure = pull("a:1", message);
+            assert!(failure.message.contains(says), "{message} -> {failure}");
+            assert!(failure.message.contains("a:1"), "{failure}");
+            assert_eq!(failure.node_fault, node_fault, "{message}");
+        }
+    }
+
+    #[test]
+    fn an_installation_blames_the_requirements_unless_the_disk_is_full() {
+        let failed = Exit::Exited { code: 1 };
+        let no_space = "OSError: [Errno 28] No space left on device";
+        let full = install("a:1", &failed, no_space, true);
+        assert!(
+            full.node_fault && full.message.contains("disk is full"),
+            "{full}"
+        );
+        let table = [
+            (
+                &failed,
+                "ERROR: No matching distribution found for nmupy",
+                "No matching distribution found for nmupy",
+            ),
+            (
+                &failed,
+                "Failed to establish a new connection: [Errno 111] Connection refused",
+                "index cannot be reached",
+            ),
+            (&failed, no_space, "No space left"),
+            (&Exit::Exited { code: 247 }, "", "--memory"),
+            (&Exit::Signaled { signal: 9 }, "", "--memory"),
+        ];
+        for (exit, said, says) in table {
+            let failure = install("a:1", exit, said, false);
+            assert!(failure.message.contains(says), "{said} -> {failure}");
+            assert!(failure.message.contains("a:1"), "{failure}");
+            assert!(!failure.node_fault, "{said}");
+        }
+    }
+
+    #[test]
+    fn what_an_image_lacks_for_an_environment_is_no_fault_of_the_node() {
+        let table = [
+            (
+                installer(
+                    "a:1",
+                    "exec: \"python3\": executable file not found in $PATH: unknown",
+                ),
+                "--no-requirements",
+                false,
+            ),
+            (
+                installer("a:1", "Cannot mkdir: /opt/platform is not a directory"),
+                "a file where runs have a folder",
+                false,
+            ),
+            (
+                installer("a:1", "failed to start shim"),
+                "cannot start the container",
+                true,
+            ),
+            (
+                build(
+                    "a:1",
+                    "COPY failed: stat opt/platform/environment: file does not exist",
+                ),
+                "no volume",
+                false,
+            ),
+            (
+                build("a:1", "failed to register layer"),
+                "engine cannot build",
+                true,
+            ),
+        ];
+        for (failure, says, node_fault) in table {
+            assert!(failure.message.contains(says), "{failure}");
+            assert!(failure.message.contains("a:1"), "{failure}");
+            assert_eq!(failure.node_fault, node_fault, "{failure}");
+        }
+    }
+
+    #[test]
+    fn a_start_blames_the_node_but_for_what_the_run_or_its_image_brings() {
+        let of_node = [
+            (
+                "could not select device driver \"\" with capabilities: [[gpu]]",
+                "container toolkit",
+            ),
+            (
+                "exec: \"nvidia-container-runtime\": executable file not found in $PATH: unknown",
+                "container toolkit",
+            ),
+            (
+                "exec: \"/sbin/docker-init\": stat /sbin/docker-init: no such file or directory",
+                "install tini",
+            ),
+            (
+                "failed to start shim: fork/exec: resource temporarily unavailable",
+                "cannot start the container",
+            ),
+            (
+                "open /sys/fs/cgroup/docker/cpu.max: permission denied",
+                "cannot start the container",
+            ),
+            (
+                "mkdir /run/containerd/io.containerd.runtime.v2.task/moby/0f: file exists",
+                "cannot start the container",
+            ),
+        ];
+        let of_run = [
+            (
+                "exec: \"python\": executable file not found in $PATH: unknown",
+                "cannot run the command",
+            ),
+            ("No such image: a:1", "removed from the node"),
+            (
+                "error running prestart hook #0: exit status 1, stdout: , stderr: nvidia-container-cli: requirement \
+                 error: unsatisfied condition: cuda>=12.8, please update your driver to a newer version",
+                "an earlier CUDA",
+            ),
+            (
+                "unsupported capabilities found in 'compute,utilty' (allowed 'compute')",
+                "set it to compute,utility",
+            ),
+            (
+                "nvidia-container-cli: mount error: file creation failed: /merged/usr/bin/nvidia-smi: file exists",
+                "come with the node's driver",
+            ),
+            (
+                "error mounting \"/data/tmp\" to rootfs at \"/tmp\": create mountpoint for /tmp mount: not a directory",
+                "leave /platform",
+            ),
+            (
+                "Cannot mkdir: /platform/work is not a directory",
+                "leave /platform",
+            ),
+            (
+                "exec: \"/sbin/docker-init\": permission denied: unknown",
+                "executable for all",
+            ),
+            (
+                "exec /sbin/docker-init: argument list too long: unknown",
+                "128 KiB",
+            ),
+            (
+                "container init was OOM-killed (memory limit too low?): unknown",
+                "--memory",
+            ),
+            ("no command specified", "name a command"),
+        ];
+        let of_node = of_node.map(|(message, says)| (message, says, true));
+        let of_run = of_run.map(|(message, says)| (message, says, false));
+        for (message, says, node_fault) in of_node.into_iter().chain(of_run) {
+            let failure = start(message);
+            assert!(failure.message.contains(says), "{message} -> {failure}");
+            assert_eq!(failure.node_fault, node_fault, "{message}");
+        }
+    }
+}

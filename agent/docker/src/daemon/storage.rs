@@ -1,0 +1,226 @@
+//! Where an engine keeps images and what containers write.
+//!
+//! New installations of Docker 29 and later keep both with containerd, outside of the engine's own folder, and give
+//! images digests that no registry knows (<https://docs.docker.com/engine/storage/containerd/>).
+
+use agent_telemetry::host::is_disk_full;
+use bollard::models::{ImageInspect, SystemInfo};
+use platform_proto::images::ImageName;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Settings of a containerd that the engine has started itself, beside its socket.
+const ENGINES_OWN: &str = "containerd.toml";
+/// Settings of one that is a service of the machine, and its folder where they name none
+/// (<https://github.com/containerd/containerd/blob/main/docs/ops.md>).
+const SETTINGS: &str = "/etc/containerd/config.toml";
+const USUAL_FOLDER: &str = "/var/lib/containerd";
+/// Docker Hub, as engines write the names of its images in full.
+const HUB: &str = "docker.io";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Store {
+    /// Folders with images, and with what containers write.
+    pub(crate) folders: Vec<PathBuf>,
+    /// Whether containerd keeps the images.
+    is_containerds: bool,
+}
+
+impl Store {
+    /// Of the engine that answers `GET /info` so.
+    pub(crate) fn of(about: &SystemInfo) -> Self {
+        Self::with_settings(about, Path::new(SETTINGS))
+    }
+
+    fn with_settings(about: &SystemInfo, settings: &Path) -> Self {
+        let mut status = about.driver_status.iter().flatten().map(Vec::as_slice);
+        let is_containerds = status.any(|pair| {
+            matches!(pair, [name, value] if name == "driver-type" && value.starts_with("io.containerd."))
+        });
+        let own = about.docker_root_dir.iter().map(PathBuf::from);
+        let mut folders: Vec<PathBuf> = own.filter(|folder| folder.is_absolute()).collect();
+        if is_containerds {
+            let containerd = about.containerd.as_ref();
+            let socket = containerd.and_then(|containerd| containerd.address.as_deref());
+            let engines_own = socket.map(|socket| Path::new(socket).with_file_name(ENGINES_OWN));
+            let engines_own = engines_own.filter(|file| file.exists());
+            folders.push(folder_in(engines_own.as_deref().unwrap_or(settings)));
+        }
+        Self {
+            folders,
+            is_containerds,
+        }
+    }
+
+    /// The first of its folders whose disk is nearly full.
+    pub(crate) fn full_folder(&self) -> Option<&Path> {
+        let mut folders = self.folders.iter().map(PathBuf::as_path);
+        folders.find(|folder| is_disk_full(folder))
+    }
+
+    /// Whether an image came from the registry that its name leads to. One that was built or renamed here did not, and
+    /// the registry may have a stranger's image of that name.
+    pub(crate) fn is_from_registry(&self, name: &str, image: &ImageInspect) -> bool {
+        let Some(repository) = full_repository(name) else {
+            return false;
+        };
+        let is_its = |other: &str| full_repository(other).as_ref() == Some(&repository);
+        if self.is_containerds {
+            // Engines before 29.2 do not say it: what is not known to be a registry's is taken for this node's own.
+            let identity = image.identity.as_ref();
+            let mut pulled = identity
+                .and_then(|one| one.pull.as_ref())
+                .into_iter()
+                .flatten();
+            pulled.any(|from| from.repository.as_deref().is_some_and(is_its))
+        } else {
+            let mut digests = image.repo_digests.iter().flatten();
+            digests.any(|digest| is_its(digest))
+        }
+    }
+}
+
+/// Where containerd keeps its data by these settings.
+fn folder_in(settings: &Path) -> PathBuf {
+    let text = fs::read_to_string(settings).unwrap_or_default();
+    let settings: toml::Table = text.parse().unwrap_or_default();
+    let folder = settings.get("root").and_then(toml::Value::as_str);
+    folder
+        .filter(|folder| !folder.is_empty())
+        .unwrap_or(USUAL_FOLDER)
+        .into()
+}
+
+/// The repository of a name with its registry in front: `docker.io/library/python` of `python:3.12`.
+fn full_repository(name: &str) -> Option<String> {
+    let name = ImageName::parse(name)?;
+    if !is_on_hub(&name) {
+        return Some(name.repository.to_owned());
+    }
+    let path = match name.registry() {
+        Some(_) => name.repository.split_once('/')?.1,
+        None => name.repository,
+    };
+    let library = if path.contains('/') { "" } else { "library/" };
+    Some(format!("{HUB}/{library}{path}"))
+}
+
+/// Whether a name leads to Docker Hub.
+pub(crate) fn is_on_hub(name: &ImageName<'_>) -> bool {
+    matches!(name.registry(), None | Some(HUB | "index.docker.io"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// What an engine answers to `GET /info`: 29 as newly installed, or one that was upgraded.
+    fn store(driver_status: serde_json::Value, socket: &Path, settings: &Path) -> Store {
+        let about = json!({
+            "DockerRootDir": "/var/lib/docker",
+            "DriverStatus": driver_status,
+            "Containerd": {"Address": socket},
+        });
+        Store::with_settings(&serde_json::from_value(about).unwrap(), settings)
+    }
+
+    fn by_containerd() -> serde_json::Value {
+        json!([["driver-type", "io.containerd.snapshotter.v1"]])
+    }
+
+    #[test]
+    fn images_that_containerd_keeps_lie_where_its_settings_say() {
+        let machine = tempfile::tempdir().unwrap();
+        let settings = machine.path().join("config.toml");
+        let socket = machine.path().join("containerd.sock");
+        let folders = |status| store(status, &socket, &settings).folders;
+        let docker = PathBuf::from("/var/lib/docker");
+        let old = json!([
+            ["Backing Filesystem", "extfs"],
+            ["Native Overlay Diff", "true"]
+        ]);
+        assert_eq!(folders(old), std::slice::from_ref(&docker));
+        assert_eq!(
+            folders(by_containerd()),
+            [docker.clone(), USUAL_FOLDER.into()]
+        );
+        fs::write(
+            &settings,
+            "version = 3\nroot = '/data/containerd'\n[plugins]\n",
+        )
+        .unwrap();
+        assert_eq!(
+            folders(by_containerd()),
+            [docker.clone(), "/data/containerd".into()]
+        );
+        // The engine has started one of its own, and tells it where to keep things.
+        let own = "root = '/var/lib/docker/containerd/daemon'\n";
+        fs::write(machine.path().join(ENGINES_OWN), own).unwrap();
+        assert_eq!(
+            folders(by_containerd()),
+            [docker, "/var/lib/docker/containerd/daemon".into()]
+        );
+    }
+
+    #[test]
+    fn an_image_that_was_built_or_renamed_here_is_no_registrys() {
+        let nowhere = Path::new("/nowhere/containerd.sock");
+        let new = store(by_containerd(), nowhere, nowhere);
+        let old = store(json!([]), nowhere, nowhere);
+        let digest = format!("sha256:{}", "0f".repeat(32));
+        let image = |digests: &[&str], pulled_from: Option<&[&str]>| -> ImageInspect {
+            let digests = digests.iter().map(|name| format!("{name}@{digest}"));
+            let pulled = pulled_from.map(|from| {
+                let from = from.iter().map(|from| json!({"Repository": from}));
+                json!({"Pull": from.collect::<Vec<_>>()})
+            });
+            let image = json!({"RepoDigests": digests.collect::<Vec<_>>(), "Identity": pulled});
+            serde_json::from_value(image).unwrap()
+        };
+        let (train, hub) = ("team/train", "docker.io/team/train");
+        for (store, name, image, expected) in [
+            // With containerd a build has a digest as what was pulled has.
+            (&new, "team/train:latest", image(&[train], None), false),
+            (&new, "team/train:latest", image(&[train], Some(&[])), false),
+            (
+                &new,
+                "team/train:latest",
+                image(&[train], Some(&[hub])),
+                true,
+            ),
+            (
+                &new,
+                "docker.io/team/train",
+                image(&[train], Some(&[hub])),
+                true,
+            ),
+            (&old, "team/train:latest", image(&[], None), false),
+            (&old, "team/train:latest", image(&[train], None), true),
+            // Given another name here, as by docker tag.
+            (
+                &new,
+                "team/train",
+                image(&[train, "python"], Some(&["docker.io/library/python"])),
+                false,
+            ),
+            (&old, "team/train", image(&["python"], None), false),
+            (&old, "python", image(&["python"], None), true),
+            (
+                &new,
+                "python:latest",
+                image(&["python"], Some(&["docker.io/library/python"])),
+                true,
+            ),
+            (
+                &old,
+                "r.example:5000/train",
+                image(&["r.example:5000/train"], None),
+                true,
+            ),
+        ] {
+            let found = store.is_from_registry(name, &image);
+            assert_eq!(found, expected, "{name} of {image:?}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Reads the package versions that `install.py` has written into an environment image.
+
+use crate::daemon::client::{Disposable, Engine};
+use crate::labels::Place;
+use agent_runtime::python::packages::Installed;
+use bollard::models::ContainerCreateBody;
+use bollard::query_parameters::DownloadFromContainerOptionsBuilder;
+use futures::StreamExt as _;
+use std::collections::BTreeMap;
+use std::io;
+use tokio::sync::Mutex;
+
+const FILE: &str = "/opt/platform/environment/packages.json";
+/// Enough for ten thousand packages. Installed code could have written anything there.
+const MAX_ARCHIVE_BYTES: usize = 1 << 20;
+/// Several times the number of images that a node stores.
+const MAX_CACHED: usize = 128;
+
+/// Package versions by image id, cached because reading them takes a container.
+#[derive(Debug, Default)]
+pub(super) struct ImagePackages(Mutex<BTreeMap<String, Installed>>);
+
+impl ImagePackages {
+    /// None if the image is not on this node or cannot be read.
+    pub(super) async fn get(
+        &self,
+        engine: &Engine,
+        place: &Place,
+        image: &str,
+    ) -> Option<Installed> {
+        let id = engine.image(image).await.ok()??.id;
+        let mut cached = self.0.lock().await;
+        if let Some(installed) = cached.get(&id) {
+            return Some(installed.clone());
+        }
+        let installed = read(engine, place, &id)
+            .await
+            .inspect_err(|error| tracing::warn!(image, %error, "cannot read the package versions"))
+            .ok()?;
+        if cached.len() >= MAX_CACHED {
+            cached.pop_first();
+        }
+        cached.insert(id, installed.clone());
+        Some(installed)
+    }
+}
+
+/// Docker copies files only out of containers. This one is never started.
+async fn read(engine: &Engine, place: &Place, image: &str) -> io::Result<Installed> {
+    let body = ContainerCreateBody {
+        image: Some(image.to_owned()),
+        entrypoint: Some(vec!["true".to_owned()]),
+        labels: Some([place.label()].into()),
+        network_disabled: Some(true),
+        ..ContainerCreateBody::default()
+    };
+    let client = engine.client();
+    let created = client.create_container(None, body).await;
+    let container = Disposable::new(engine, created.map_err(io::Error::other)?.id);
+    let options = DownloadFromContainerOptionsBuilder::default()
+        .path(FILE)
+        .build();
+    let mut chunks = std::pin::pin!(client.download_from_container(container.id(), Some(options)));
+    let mut archive = Vec::new();
+    while let Some(chunk) = chunks.next().await {
+        archive.extend_from_slice(&chunk.map_err(io::Error::other)?);
+        if archive.len() > MAX_ARCHIVE_BYTES {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+    }
+    // If this fails, dropping the container retries in the background.
+    let _ = engine.remove(container.id()).await;
+    let mut archive = tar::Archive::new(archive.as_slice());
+    let file = archive.entries()?.next().ok_or(io::ErrorKind::NotFound)??;
+    Ok(serde_json::from_reader(file)?)
+}

@@ -1,0 +1,470 @@
+//! What an environment image is made of. Pure: one base and one list of requirements give one text, and so one name
+//! on every node.
+
+use super::sources::{NOBODY, Sources, add};
+use crate::labels::LABEL_BILL;
+use agent_runtime::attempt::{Attempt, LaunchFailure};
+use agent_runtime::python::indexes;
+use agent_runtime::python::requirements::{CONSTRAINTS, Requirements};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::io;
+use tar::Builder;
+
+/// Makes the environment.
+const INSTALL: &str = include_str!("install.py");
+/// Where packages are installed, and nowhere else: by whom, and for which environment.
+const LABEL_INSTALLER: &str = "platform.installer";
+const LABEL_INSTALLS: &str = "platform.installs";
+const BILL: &str = "/opt/platform/environment/bill-of-materials.cdx.json";
+/// Where the installer works.
+const CERTIFICATES: &str = "certificates.pem";
+
+/// Settings of pip that say where packages come from and how they are reached. Its others name folders of this
+/// machine, or change what a list of requirements means.
+const SETTINGS_OF_PIP: [&str; 10] = [
+    "PIP_DEFAULT_TIMEOUT",
+    "PIP_EXTRA_INDEX_URL",
+    "PIP_FIND_LINKS",
+    "PIP_INDEX_URL",
+    "PIP_NO_INDEX",
+    "PIP_ONLY_BINARY",
+    "PIP_PREFER_BINARY",
+    "PIP_PROXY",
+    "PIP_RETRIES",
+    "PIP_TRUSTED_HOST",
+];
+const PROXIES: [&str; 8] = [
+    "HTTPS_PROXY",
+    "HTTP_PROXY",
+    "NO_PROXY",
+    "https_proxy",
+    "http_proxy",
+    "no_proxy",
+    "ALL_PROXY",
+    "all_proxy",
+];
+/// What the installer is told of how pip reaches its index, out of the agent's own environment.
+pub(super) fn variables(
+    environment: impl Iterator<Item = (String, String)>,
+) -> BTreeMap<String, String> {
+    environment
+        .filter(|(name, _)| {
+            SETTINGS_OF_PIP.contains(&name.as_str()) || PROXIES.contains(&name.as_str())
+        })
+        .map(|(name, value)| {
+            if name != "PIP_FIND_LINKS" {
+                return (name, value);
+            }
+            // A folder of this machine is not there in a container.
+            let links = value.split_whitespace().filter(|link| link.contains("://"));
+            (name, links.collect::<Vec<_>>().join(" "))
+        })
+        .filter(|(_, value)| !value.is_empty())
+        .collect()
+}
+
+/// A base image and what is installed on it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Recipe {
+    base: String,
+    requirements: String,
+    /// What the requirements refer to in the run's folder, if anything.
+    pub(super) sources: Option<Sources>,
+    /// Further files for the installer, by name: the policy's package indexes, and constraints.
+    files: Vec<(&'static str, String)>,
+}
+
+impl Recipe {
+    /// `base` is an id, which no registry can give to another image.
+    pub(super) fn new(
+        base: &str,
+        requirements: &Requirements,
+        attempt: &Attempt,
+    ) -> Result<Self, LaunchFailure> {
+        let sources = Sources::of(requirements, attempt)?;
+        let mut lines: Vec<String> = match &sources {
+            Some(sources) => vec![format!("-r {}", sources.list)],
+            None => {
+                let lines = requirements.text.lines().map(str::trim);
+                lines.map(str::to_owned).collect()
+            }
+        };
+        lines.extend(requirements.extras.iter().map(|one| (*one).to_owned()));
+        let mut files = indexes::files(&attempt.assignment.workload.package_indexes);
+        if !requirements.constraints.is_empty() {
+            lines.push(format!("-c {CONSTRAINTS}"));
+            files.push((CONSTRAINTS, requirements.constraints.join("\n")));
+        }
+        Ok(Self {
+            base: base.to_owned(),
+            requirements: lines.iter().map(|line| format!("{line}\n")).collect(),
+            sources,
+            files,
+        })
+    }
+
+    /// Names the image: whatever changes it changes this.
+    pub(super) fn digest(&self) -> String {
+        let dockerfile = self.dockerfile("");
+        let mut hasher = Sha256::new();
+        let files = self.files.iter().map(|(_, content)| content.as_str());
+        for part in [dockerfile.as_str(), INSTALL, &self.requirements]
+            .into_iter()
+            .chain(files)
+        {
+            hasher.update((part.len() as u64).to_le_bytes());
+            hasher.update(part);
+        }
+        if let Some(sources) = &self.sources {
+            hasher.update(sources.digest);
+        }
+        hex::encode(&hasher.finalize()[..16])
+    }
+
+    /// By which the images are found in which an agent has installed packages.
+    pub(super) fn installers(&self, agent: &str) -> [(String, String); 2] {
+        [
+            (LABEL_INSTALLER.to_owned(), agent.to_owned()),
+            (LABEL_INSTALLS.to_owned(), self.digest()),
+        ]
+    }
+
+    /// Of the image in which packages were installed only the environment is taken over: the rest remembers what pip was
+    /// told, credentials of an index included.
+    fn dockerfile(&self, installed: &str) -> String {
+        let base = &self.base;
+        format!(
+            "FROM {base}\n\
+             COPY --from={installed} --chown=0:0 /opt/platform/environment /opt/platform/environment\n\
+             ENV VIRTUAL_ENV=/opt/platform/environment \
+             PATH=/opt/platform/environment/bin:${{PATH:-/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin}}\n\
+             USER {NOBODY}:{NOBODY}\n"
+        )
+    }
+
+    /// What the engine is sent to make the image, out of the one in which packages were installed.
+    pub(super) fn context(&self, installed: &str) -> io::Result<Vec<u8>> {
+        let mut archive = Builder::new(Vec::new());
+        let dockerfile = self.dockerfile(installed);
+        add(&mut archive, "Dockerfile", dockerfile.as_bytes())?;
+        archive.into_inner()
+    }
+
+    /// What the installer works with, and which variables it gets.
+    pub(super) fn installer(
+        &self,
+        mut variables: BTreeMap<String, String>,
+        certificates: Option<&[u8]>,
+    ) -> io::Result<(Vec<u8>, BTreeMap<String, String>)> {
+        let mut archive = Builder::new(Vec::new());
+        // Made here, or it could not write to it.
+        add(&mut archive, "environment/", b"")?;
+        add(&mut archive, "install.py", INSTALL.as_bytes())?;
+        add(
+            &mut archive,
+            "requirements.txt",
+            self.requirements.as_bytes(),
+        )?;
+        for (name, content) in &self.files {
+            add(&mut archive, name, content.as_bytes())?;
+        }
+        if let Some(certificates) = certificates {
+            add(&mut archive, CERTIFICATES, certificates)?;
+            let path = format!("/opt/platform/{CERTIFICATES}");
+            variables.insert("PIP_CERT".to_owned(), path);
+        }
+        Ok((archive.into_inner()?, variables))
+    }
+
+    /// What the image says of itself, by the names that the OCI gives to it.
+    pub(super) fn labels(&self, base: &str, base_digest: &str) -> BTreeMap<String, String> {
+        let digest = self.digest();
+        [
+            ("org.opencontainers.image.title", "Python environment"),
+            ("org.opencontainers.image.version", &digest),
+            ("org.opencontainers.image.base.name", base),
+            ("org.opencontainers.image.base.digest", base_digest),
+            (LABEL_BILL, BILL),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::tests::attempt;
+    use agent_runtime::python::references::References;
+
+    fn requirements(text: &str) -> Requirements {
+        Requirements {
+            file: None,
+            text: text.to_owned(),
+            references: References::default(),
+            extras: &[],
+            constraints: Vec::new(),
+        }
+    }
+
+    fn new(base: &str, requirements: &Requirements) -> Recipe {
+        let folder = tempfile::tempdir().unwrap();
+        let attempt = attempt(folder.path(), 1, "a:1", &["true"]);
+        Recipe::new(base, requirements, &attempt).unwrap()
+    }
+
+    fn recipe(base: &str, text: &str) -> Recipe {
+        new(base, &requirements(text))
+    }
+
+    fn named(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        pairs.iter().map(owned).collect()
+    }
+
+    #[test]
+    fn an_image_is_named_by_its_base_and_its_requirements_alone() {
+        let one = recipe("sha256:aa", "numpy\n").digest();
+        assert_eq!(one.len(), 32);
+        assert_eq!(one, recipe("sha256:aa", "numpy\r\n").digest());
+        assert_ne!(one, recipe("sha256:bb", "numpy\n").digest());
+        assert_ne!(one, recipe("sha256:aa", "numpy==2\n").digest());
+        let notebook = Requirements {
+            extras: &["nbclient"],
+            ..requirements("numpy\n")
+        };
+        assert_ne!(one, new("sha256:aa", &notebook).digest());
+    }
+
+    /// Of a run with these files.
+    fn of_folder(files: &[(&str, &str)]) -> Result<Recipe, LaunchFailure> {
+        let folder = tempfile::tempdir().unwrap();
+        let mut attempt = attempt(folder.path(), 1, "a:1", &["true"]);
+        attempt.assignment.workload.requirements_path = "requirements.txt".to_owned();
+        for (path, text) in files {
+            let path = attempt.work().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        let requirements = Requirements::of(&attempt)?.unwrap();
+        Recipe::new("sha256:aa", &requirements, &attempt)
+    }
+
+    #[test]
+    fn an_image_is_also_named_by_what_its_requirements_refer_to_but_not_by_code_that_each_run_brings()
+     {
+        let digest = |files: &[(&str, &str)]| of_folder(files).unwrap().digest();
+        let list = ("requirements.txt", "-r base.txt\n.\n");
+        let project = ("pyproject.toml", "[project]\nname = 'own'\n");
+        let one = digest(&[list, project, ("base.txt", "numpy"), ("own.py", "1")]);
+        let same = digest(&[list, project, ("base.txt", "numpy"), ("own.py", "2")]);
+        assert_eq!(one, same);
+        let other = digest(&[list, project, ("base.txt", "scipy"), ("own.py", "1")]);
+        assert_ne!(one, other);
+        // What is compiled is part of the image.
+        let compiled = |code| digest(&[list, project, ("base.txt", "numpy"), ("own.pyx", code)]);
+        assert_ne!(compiled("1"), compiled("2"));
+    }
+
+    #[test]
+    fn the_installer_gets_the_files_that_requirements_refer_to_where_the_run_has_them() {
+        let made = of_folder(&[
+            ("more/requirements.txt", ""),
+            ("requirements.txt", "-c pins.txt\n-e lib\n"),
+            ("pins.txt", "numpy<2\n"),
+            ("lib/setup.py", "setup()"),
+            ("train.py", "never"),
+        ]);
+        let made = made.unwrap();
+        assert_eq!(made.requirements, "-r /platform/work/requirements.txt\n");
+        let sources = made.sources.unwrap();
+        assert_eq!(sources.arguments, ["/platform/work", "/platform/work/lib"]);
+        let found = files(&sources.archive);
+        let paths: Vec<&str> = found.keys().map(String::as_str).collect();
+        let expected = [
+            "platform/",
+            "platform/work/",
+            "platform/work/lib/",
+            "platform/work/lib/setup.py",
+            "platform/work/pins.txt",
+            "platform/work/requirements.txt",
+        ];
+        assert_eq!(paths, expected);
+        assert_eq!(
+            found["platform/work/pins.txt"],
+            (65534, "numpy<2\n".to_owned())
+        );
+    }
+
+    #[test]
+    fn a_file_of_the_node_is_refused_before_anything_is_built() {
+        for line in [
+            "/srv/own.whl",
+            "own @ file:///srv/own.whl",
+            "-r ../base.txt",
+        ] {
+            let failure = of_folder(&[("requirements.txt", line)]).unwrap_err();
+            assert!(!failure.node_fault, "{failure}");
+            assert!(
+                failure.message.contains("no part of the run's folder"),
+                "{failure}"
+            );
+        }
+    }
+
+    #[test]
+    fn of_the_agents_environment_only_what_leads_to_packages_is_passed_on() {
+        let environment = named(&[
+            (
+                "PIP_INDEX_URL",
+                "https://ana:secret@packages.example/simple",
+            ),
+            (
+                "PIP_FIND_LINKS",
+                "/srv/wheels https://packages.example/links",
+            ),
+            ("PIP_CACHE_DIR", "/srv/cache"),
+            ("PIP_EXTRA_INDEX_URL", ""),
+            ("HTTPS_PROXY", "http://proxy.example:3128"),
+            ("PLATFORM_TOKEN", "secret"),
+        ]);
+        let passed = variables(environment.into_iter());
+        let expected = named(&[
+            (
+                "PIP_INDEX_URL",
+                "https://ana:secret@packages.example/simple",
+            ),
+            ("PIP_FIND_LINKS", "https://packages.example/links"),
+            ("HTTPS_PROXY", "http://proxy.example:3128"),
+        ]);
+        assert_eq!(passed, expected);
+        assert!(variables(named(&[("PIP_FIND_LINKS", "/srv/wheels")]).into_iter()).is_empty());
+    }
+
+    #[test]
+    fn the_installer_gets_the_requirements_as_a_user_without_rights_and_the_image_no_setting() {
+        let settings = named(&[(
+            "PIP_INDEX_URL",
+            "https://ana:secret@packages.example/simple",
+        )]);
+        let made = recipe("sha256:aa", "numpy\n");
+        let (archive, variables) = made.installer(settings, Some(b"PEM")).unwrap();
+        let names: Vec<&str> = variables.keys().map(String::as_str).collect();
+        assert_eq!(names, ["PIP_CERT", "PIP_INDEX_URL"]);
+        assert_eq!(variables["PIP_CERT"], "/opt/platform/certificates.pem");
+        let found = files(&archive);
+        let paths: Vec<&str> = found.keys().map(String::as_str).collect();
+        assert_eq!(
+            paths,
+            [
+                "certificates.pem",
+                "environment/",
+                "install.py",
+                "requirements.txt"
+            ]
+        );
+        assert_eq!(found["requirements.txt"], (65534, "numpy\n".to_owned()));
+
+        let image = files(&made.context("sha256:bb").unwrap());
+        let expected = "FROM sha256:aa\n\
+            COPY --from=sha256:bb --chown=0:0 /opt/platform/environment /opt/platform/environment\n\
+            ENV VIRTUAL_ENV=/opt/platform/environment PATH=/opt/platform/environment/bin:\
+            ${PATH:-/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin}\n\
+            USER 65534:65534\n";
+        assert_eq!(image.len(), 1);
+        assert_eq!(image["Dockerfile"].1, expected);
+    }
+
+    #[test]
+    fn a_bound_package_is_installed_from_its_index_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let [inside, outside] = platform_e2e::two_indexes(folder.path());
+        let text = format!("--index-url {outside}\napp\n");
+        let mut attempt = attempt(folder.path(), 1, "a:1", &["true"]);
+        let mut digests = Vec::new();
+        for (bound, version) in [(false, "99\n"), (true, "1\n")] {
+            if bound {
+                let index = ("acme-*".to_owned(), inside.clone());
+                attempt.assignment.workload.package_indexes = [index].into();
+            }
+            let made = Recipe::new("sha256:aa", &requirements(&text), &attempt).unwrap();
+            digests.push(made.digest());
+            // As in the container.
+            let place = tempfile::tempdir().unwrap();
+            let (archive, _) = made.installer(BTreeMap::new(), None).unwrap();
+            let mut archive = tar::Archive::new(archive.as_slice());
+            archive.unpack(place.path()).unwrap();
+            let run = |program: &str, arguments: &[&str]| {
+                let mut program = std::process::Command::new(program);
+                program.args(arguments).current_dir(place.path());
+                program.output().unwrap()
+            };
+            let installed = run("python3", &["install.py"]);
+            assert!(installed.status.success(), "{installed:?}");
+            let code = "import acme_core; print(acme_core.VERSION)";
+            let said = run("environment/bin/python", &["-c", code]).stdout;
+            assert_eq!(String::from_utf8(said).unwrap(), version);
+        }
+        assert_ne!(digests[0], digests[1]);
+    }
+
+    /// On a Python that has fields raise an error where they are missing, as 3.15 does.
+    const LIST_PACKAGES: &str = r#"
+import sys
+import importlib.metadata._adapters as adapters
+lenient = adapters.Message.__getitem__
+def strict(self, name):
+    if lenient(self, name) is None:
+        raise KeyError(name)
+    return lenient(self, name)
+adapters.Message.__getitem__ = strict
+installer = {"__name__": "installer"}
+exec(sys.argv[1], installer)
+for one in installer["bill_of_materials"]([sys.argv[2]])["components"]:
+    print(one["name"], one["version"], *(licence["license"]["name"] for licence in one["licenses"]))
+"#;
+
+    #[test]
+    fn packages_are_listed_whatever_they_leave_out_and_those_that_are_torn_are_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let packages = [
+            (
+                "own-1.dist-info",
+                Some("Name: own\nVersion: 1\nLicense: MIT\n"),
+            ),
+            ("bare-2.dist-info", Some("Name: bare\nVersion: 2\n")),
+            ("odd-3.dist-info", Some("Name: odd\n")),
+            ("torn-4.dist-info", None),
+        ];
+        for (name, metadata) in packages {
+            let package = folder.path().join(name);
+            std::fs::create_dir(&package).unwrap();
+            if let Some(metadata) = metadata {
+                std::fs::write(package.join("METADATA"), metadata).unwrap();
+            }
+        }
+        let mut python = std::process::Command::new("python3");
+        python
+            .args(["-c", LIST_PACKAGES, INSTALL])
+            .arg(folder.path());
+        let output = python.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{said}");
+        assert_eq!(output.stdout, b"bare 2\nown 1 MIT\n");
+    }
+
+    /// Whose each is, and what is in it.
+    fn files(archive: &[u8]) -> BTreeMap<String, (u64, String)> {
+        let mut found = BTreeMap::new();
+        for entry in tar::Archive::new(archive).entries().unwrap() {
+            let mut entry = entry.unwrap();
+            let path = entry.path().unwrap().display().to_string();
+            let owner = entry.header().uid().unwrap();
+            let mut text = String::new();
+            io::Read::read_to_string(&mut entry, &mut text).unwrap();
+            found.insert(path, (owner, text));
+        }
+        found
+    }
+}

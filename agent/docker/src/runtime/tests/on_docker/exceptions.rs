@@ -1,0 +1,157 @@
+//! What a tenant may have beyond the default, each alone; and secrets, which every run may have.
+
+use super::*;
+
+/// What a workload found that tries each door.
+const TRY_DOORS: &str = "
+touch /opened 2>/dev/null && echo root
+[ -e /sys/class/net/docker0 ] && echo network
+[ -c /dev/infiniband/uverbs0 ] && [ $(ulimit -l) = unlimited ] && echo infiniband
+[ \"$(cat /sys/fs/cgroup/pids.max 2>/dev/null || cat /sys/fs/cgroup/pids/pids.max)\" = max ] && echo processes
+echo tried";
+
+/// Whether this machine lets anybody have more than is usual: `CAP_SYS_RESOURCE` is the 24th of capabilities(7).
+fn may_lock_memory() -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let own = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    let own = u64::from_str_radix(own.unwrap().trim(), 16).unwrap();
+    own >> 24 & 1 == 1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exception_opens_one_door_and_is_told_with_the_run() {
+    if !require_docker() {
+        return;
+    }
+    if !Path::new("/sys/class/net/docker0").exists() {
+        return skip("no Docker bridge");
+    }
+    let mut node = Node::open().await.unwrap();
+    let adapter = Path::new("/dev/infiniband/uverbs0");
+    let mut table = vec![
+        (None, "tried\n"),
+        (Some("writable-root"), "root\ntried\n"),
+        (Some("host-network"), "network\ntried\n"),
+        (Some("many-processes"), "processes\ntried\n"),
+    ];
+    let is_made = !adapter.exists() && may_lock_memory();
+    if is_made {
+        // As the kernel numbers them; nothing answers there, and nobody asks.
+        fs::create_dir_all(adapter.parent().unwrap()).unwrap();
+        let mut make = std::process::Command::new("mknod");
+        let made = make.arg(adapter).args(["c", "231", "192"]).status();
+        assert!(made.unwrap().success());
+        table.push((Some("infiniband"), "infiniband\ntried\n"));
+    } else if adapter.exists() {
+        skip_part("the InfiniBand case", "has an InfiniBand adapter");
+    } else {
+        skip_part("the InfiniBand case", "needs CAP_SYS_RESOURCE");
+    }
+    for (run, (exception, opened)) in (1..).zip(table) {
+        let mut attempt = node.shell(run, TRY_DOORS);
+        attempt.assignment.workload.exceptions = exception.map(str::to_owned).into_iter().collect();
+        let attempt = node.start(attempt).await;
+        node.running().await;
+        assert_eq!(node.ended().await, Exit::Exited { code: 0 });
+        assert_eq!(log_of(&attempt), opened, "{exception:?}");
+        let told = node.runtime.enforcement(&attempt.assignment);
+        let words = "exceptions of its tenant: ";
+        let told = told.split_once(words).map(|(_, exceptions)| exceptions);
+        assert_eq!(told, exception);
+    }
+    if is_made {
+        fs::remove_dir_all(adapter.parent().unwrap()).unwrap();
+    }
+    node.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_reads_its_secrets_and_the_engine_never_hears_of_them() {
+    let Some(mut node) = Node::open().await else {
+        return;
+    };
+    let script = "exec 2>/dev/null; cat $PLATFORM_SECRETS/HF_TOKEN; echo; ls /run/secrets; env | grep -c [s]3cret; \
+                  echo x > /run/secrets/HF_TOKEN || rm -f /run/secrets/HF_TOKEN || echo kept";
+    let mut attempt = node.shell(1, script);
+    attempt.assignment.workload.secrets = vec!["HF_TOKEN".to_owned()];
+    let attempt = node.start(attempt).await;
+    node.running().await;
+    node.ended().await;
+    let log = log_of(&attempt);
+    assert!(log.starts_with("hf_s3cret\nHF_TOKEN\n0\n"), "{log}");
+    assert!(log.ends_with("kept\n"), "{log}");
+    let name = node.containers().await.remove(0);
+    let client = node.runtime.shared.engine.client();
+    let told = client.inspect_container(&name, None).await.unwrap();
+    assert!(!format!("{told:?}").contains("hf_s3cret"), "{told:?}");
+    agent_runtime::attempt::secrets::remove(&attempt.folder).unwrap();
+    node.close().await;
+}
+
+/// A small disk of its own, on which no program makes anybody root.
+struct Scratch(TempDir);
+
+impl Scratch {
+    fn mount() -> Self {
+        let folder = tempfile::tempdir_in("/var/cache").unwrap();
+        let mut mount = std::process::Command::new("mount");
+        mount.args(["-t", "tmpfs", "-o", "nosuid,size=1m", "scratch"]);
+        assert!(mount.arg(folder.path()).status().unwrap().success());
+        Self(folder)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let mut umount = std::process::Command::new("umount");
+        let _ = umount.arg("--lazy").arg(self.0.path()).status();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_reads_the_folders_that_its_node_names_and_writes_only_where_it_may() {
+    if !require_docker() {
+        return;
+    }
+    if !preconditions::can_mount() {
+        return skip("needs root");
+    }
+    // The product refuses to bind the temporary folders into containers.
+    let data = tempfile::tempdir_in("/var/cache").unwrap();
+    let scratch = Scratch::mount();
+    let (data, scratch) = (data.path(), scratch.0.path());
+    let bind = |folder: &Path, is_writable| Bind {
+        folder: folder.to_owned(),
+        is_writable,
+    };
+    let binds = |shown| Binds {
+        shown,
+        private: Vec::new(),
+    };
+    let shown = binds(vec![bind(data, false), bind(scratch, true)]);
+    let mut node = Node::open_showing(shown).await.unwrap();
+    fs::write(data.join("digits.csv"), "1,2,3\n").unwrap();
+    let script = format!(
+        "cat {data}/digits.csv; rm {data}/digits.csv 2>/dev/null || echo kept; echo mine > {scratch}/model",
+        data = data.display(),
+        scratch = scratch.display()
+    );
+    let attempt = node.start(node.shell(1, &script)).await;
+    node.running().await;
+    assert_eq!(node.ended().await, Exit::Exited { code: 0 });
+    assert_eq!(log_of(&attempt), "1,2,3\nkept\n");
+    assert_eq!(fs::read_to_string(scratch.join("model")).unwrap(), "mine\n");
+    let told = node.runtime.enforcement(&attempt.assignment);
+    assert!(
+        told.contains(&format!("{}:rw", scratch.display())),
+        "{told}"
+    );
+    node.close().await;
+
+    let anywhere = binds(vec![bind(data, true)]);
+    let node = Node::open_showing(anywhere).await.expect("it was there");
+    let refused = node.prepare(&Arc::new(node.shell(1, "true"))).await;
+    let why = refused.unwrap_err();
+    assert!(why.node_fault && why.message.contains("nosuid"), "{why}");
+    node.close().await;
+}

@@ -1,0 +1,103 @@
+//! NVIDIA's container toolkit, which gives containers their devices. Its hooks run with the node's own rights, and
+//! before 1.17.8 an image could lead them to a library of its own (CVE-2025-23266).
+
+use agent_host::subprocess;
+use agent_runtime::attempt::LaunchFailure;
+use std::collections::BTreeSet;
+use std::process::Stdio;
+use tokio::process::Command;
+
+/// The oldest that no image can take the node by.
+pub const SAFE: [u32; 3] = [1, 17, 8];
+
+const PROGRAM: &str = "nvidia-ctk";
+
+/// The first version that stands in what a program says of itself.
+pub fn version_in(text: &str) -> Option<[u32; 3]> {
+    text.split(|letter: char| !letter.is_ascii_digit() && letter != '.')
+        .find_map(|word| {
+            let mut parts = word.split('.').map(|part| part.parse().ok());
+            let (major, minor) = (parts.next()??, parts.next()??);
+            Some([major, minor, parts.next().flatten().unwrap_or(0)])
+        })
+}
+
+/// Whether a container may have devices on this node.
+pub(crate) async fn check() -> Result<(), LaunchFailure> {
+    judge(said(&["--version"]).await)
+}
+
+/// Why the one that is here is not safe. Where there is none, only containers with devices fail.
+pub async fn outdated() -> Option<String> {
+    let said = said(&["--version"]).await?;
+    judge(Some(said)).err().map(|failure| failure.message)
+}
+
+/// Names under which engines find devices by CDI, as the toolkit sees them.
+pub(crate) async fn cdi_devices() -> BTreeSet<String> {
+    let said = said(&["cdi", "list"]).await.unwrap_or_default();
+    let names = said.lines().map(str::trim);
+    let names = names.filter(|name| name.starts_with("nvidia.com/gpu="));
+    names.map(str::to_owned).collect()
+}
+
+async fn said(arguments: &[&str]) -> Option<String> {
+    let mut question = Command::new(PROGRAM);
+    question.args(arguments).stderr(Stdio::null());
+    let asked = subprocess::ask(question.stdout(Stdio::piped()), "").await;
+    let said = asked.ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&said.stdout).into_owned())
+}
+
+fn judge(said: Option<String>) -> Result<(), LaunchFailure> {
+    let found = said.as_deref().and_then(version_in);
+    if found.is_some_and(|found| found >= SAFE) {
+        return Ok(());
+    }
+    let found = found.map_or_else(
+        || format!("{PROGRAM} is not there"),
+        |[major, minor, patch]| format!("NVIDIA's container toolkit is {major}.{minor}.{patch}"),
+    );
+    Err(LaunchFailure::node(format!(
+        "{found}, and a container gets GPUs by 1.17.8 or later alone: before that an image could take the node \
+         (CVE-2025-23266); install nvidia-container-toolkit"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn containers_get_devices_by_a_toolkit_that_no_image_can_lead_astray() {
+        let judge = |text: &str| {
+            judge(Some(format!(
+                "{text}\ncommit: f8daa5e26de9fd7eb79259040b6dd5a52060048c"
+            )))
+        };
+        for safe in [
+            "NVIDIA Container Toolkit CLI version 1.17.8",
+            "version 1.18.0-rc.1",
+            "version 2.0",
+        ] {
+            assert_eq!(judge(safe), Ok(()), "{safe}");
+        }
+        for unsafe_one in [
+            "NVIDIA Container Toolkit CLI version 1.17.7",
+            "version 0.99.99",
+            "no version",
+        ] {
+            let refused = judge(unsafe_one).unwrap_err();
+            assert!(
+                refused.node_fault && refused.message.contains("1.17.8"),
+                "{refused}"
+            );
+        }
+        assert!(
+            super::judge(None)
+                .unwrap_err()
+                .message
+                .contains("is not there")
+        );
+    }
+}

@@ -1,0 +1,230 @@
+//! Files in folders that a workload may change at any moment: it can lay links, pipes and devices where the agent
+//! expects its own.
+//!
+//! Nothing is found by its path but beneath the open folder (cap-std), nothing but a file is read or written, and no
+//! pipe is waited for.
+
+use cap_std::ambient_authority;
+use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt as _};
+use rustix::fs::OFlags;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+
+/// The open folder, which stays the same one whatever is put in its place; none where there is none.
+pub fn root(path: &Path) -> io::Result<Option<Dir>> {
+    there(Dir::open_ambient_dir(path, ambient_authority()))
+}
+
+/// A folder within.
+pub fn folder(of: &Dir, name: &str) -> io::Result<Option<Dir>> {
+    there(of.open_dir(name))
+}
+
+fn there(opened: io::Result<Dir>) -> io::Result<Option<Dir>> {
+    match opened {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Opens a file to be read.
+pub fn open(folder: &Dir, name: &(impl AsRef<Path> + ?Sized)) -> io::Result<File> {
+    opened(folder, name, OpenOptions::new().read(true))
+}
+
+/// Adds to the end of a file. What is there and is none gives way.
+pub fn append(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
+    let _place = crate::crash_points::around("add to", name);
+    let mut options = OpenOptions::new();
+    options.create(true).append(true);
+    let file = match opened(folder, name, &mut options) {
+        Err(_) if is_other(folder, name) => {
+            folder.remove_file(name).map_err(|_| taken(name))?;
+            opened(folder, name, &mut options)
+        }
+        opened => opened,
+    };
+    file?.write_all(content)
+}
+
+/// Writes a file so that a reader sees all of it or nothing.
+pub fn replace(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
+    let _place = crate::crash_points::around("persist", name);
+    let temporary = format!("{name}.new");
+    match folder.remove_file(&temporary) {
+        Err(_) if is_other(folder, &temporary) => return Err(taken(name)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true);
+    opened(folder, &temporary, &mut options)?.write_all(content)?;
+    match folder.rename(&temporary, folder, name) {
+        Err(_) if is_other(folder, name) => Err(taken(name)),
+        renamed => renamed,
+    }
+}
+
+/// Whether something is there, and no file.
+fn is_other(folder: &Dir, name: &str) -> bool {
+    let about = folder.symlink_metadata(name);
+    about.is_ok_and(|about| !about.is_file())
+}
+
+/// Something is there that is no file and does not give way: what belongs there can never be written.
+fn taken(name: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{name} is no file"))
+}
+
+fn opened(
+    folder: &Dir,
+    name: &(impl AsRef<Path> + ?Sized),
+    options: &mut OpenOptions,
+) -> io::Result<File> {
+    let not_waiting = OFlags::NONBLOCK.bits().cast_signed();
+    let file = folder.open_with(name, options.custom_flags(not_waiting))?;
+    if file.metadata()?.is_file() {
+        Ok(file.into_std())
+    } else {
+        Err(taken(&name.as_ref().to_string_lossy()))
+    }
+}
+
+/// Removes a folder with all that is in it, also where folders lie in each other by the ten thousand, or took away the
+/// right to change them as caches of packages do. Links are not followed.
+pub fn remove_folder(folder: &Path) -> io::Result<()> {
+    // A workload may have laid a link in its place.
+    if fs::symlink_metadata(folder).is_ok_and(|about| !about.is_dir()) {
+        return fs::remove_file(folder);
+    }
+    match clear_away(folder, |_| Ok(())) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            clear_away(folder, make_writable)
+        }
+        other => other,
+    }
+}
+
+/// No call waits for another: what lies deeper is first laid beside what is being removed. `open` is called before a
+/// folder is changed.
+fn clear_away(folder: &Path, open: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    let mut moved = 0_u64;
+    loop {
+        let entries = match open(folder).and_then(|()| fs::read_dir(folder)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            other => other?,
+        };
+        let mut is_empty = true;
+        for entry in entries {
+            let entry = entry?;
+            is_empty = false;
+            if !entry.file_type()?.is_dir() {
+                fs::remove_file(entry.path())?;
+                continue;
+            }
+            open(&entry.path())?;
+            for inner in fs::read_dir(entry.path())? {
+                let inner = inner?;
+                if !inner.file_type()?.is_dir() {
+                    fs::remove_file(inner.path())?;
+                    continue;
+                }
+                // One without the right to change it cannot be moved either.
+                open(&inner.path())?;
+                while let Err(error) = fs::rename(inner.path(), folder.join(moved.to_string())) {
+                    if !is_taken(&error) {
+                        return Err(error);
+                    }
+                    moved += 1;
+                }
+                moved += 1;
+            }
+            fs::remove_dir(entry.path())?;
+        }
+        if is_empty {
+            return fs::remove_dir(folder);
+        }
+    }
+}
+
+fn is_taken(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::DirectoryNotEmpty
+            | io::ErrorKind::AlreadyExists
+            | io::ErrorKind::NotADirectory
+    )
+}
+
+fn make_writable(folder: &Path) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt as _;
+    fs::set_permissions(folder, fs::Permissions::from_mode(0o700))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+    fn pipe(path: &Path) {
+        let made = std::process::Command::new("mkfifo").arg(path).status();
+        assert!(made.unwrap().success());
+    }
+
+    #[test]
+    fn links_out_of_the_folder_lead_nowhere_and_pipes_hold_nobody_up() {
+        let root = tempfile::tempdir().unwrap();
+        let (inside, secret) = (root.path().join("inside"), root.path().join("secret"));
+        fs::create_dir(&inside).unwrap();
+        fs::write(&secret, "s3cret").unwrap();
+        for name in ["watermark.new", "watermark", "results"] {
+            symlink(&secret, inside.join(name)).unwrap();
+        }
+        symlink(root.path(), inside.join("out")).unwrap();
+        pipe(&inside.join("pipe"));
+        let dir = super::root(&inside).unwrap().unwrap();
+        for name in ["watermark", "pipe", "out", "out/secret"] {
+            assert!(open(&dir, name).is_err(), "{name}");
+        }
+        assert!(folder(&dir, "out").is_err());
+        replace(&dir, "watermark", b"7").unwrap();
+        append(&dir, "results", b"1").unwrap();
+        append(&dir, "results", b"2").unwrap();
+        append(&dir, "pipe", b"3").unwrap();
+        fs::create_dir(inside.join("taken.new")).unwrap();
+        let refused = replace(&dir, "taken", b"7").unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::InvalidData);
+        let read = |name: &str| fs::read_to_string(inside.join(name)).unwrap();
+        assert_eq!(
+            [read("watermark"), read("results"), read("pipe")],
+            ["7", "12", "3"]
+        );
+        assert_eq!(fs::read_to_string(&secret).unwrap(), "s3cret");
+    }
+
+    #[test]
+    fn folders_within_folders_without_end_are_removed_and_what_links_lead_to_is_not() {
+        let root = tempfile::tempdir().unwrap();
+        let (attempt, kept) = (root.path().join("attempt"), root.path().join("kept"));
+        fs::create_dir_all(attempt.join("0/cache")).unwrap();
+        fs::create_dir(&kept).unwrap();
+        fs::write(kept.join("file"), "x").unwrap();
+        symlink(&kept, attempt.join("0/cache/link")).unwrap();
+        fs::write(attempt.join("0/cache/package"), "x").unwrap();
+        let read_only = fs::Permissions::from_mode(0o500);
+        fs::set_permissions(attempt.join("0/cache"), read_only).unwrap();
+        // Deeper than any path and any stack: each is made in the last one.
+        let mut deepest = Dir::open_ambient_dir(&attempt, ambient_authority()).unwrap();
+        for _ in 0..10_000 {
+            deepest.create_dir("1").unwrap();
+            deepest = deepest.open_dir("1").unwrap();
+        }
+        remove_folder(&attempt).unwrap();
+        assert!(!attempt.exists());
+        symlink(&kept, &attempt).unwrap();
+        remove_folder(&attempt).unwrap();
+        assert!(fs::symlink_metadata(&attempt).is_err() && kept.join("file").exists());
+        remove_folder(&attempt).unwrap();
+    }
+}

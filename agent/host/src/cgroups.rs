@@ -1,0 +1,99 @@
+//! The one tree of control groups of version 2, used as the kernel and systemd ask for
+//! (<https://docs.kernel.org/admin-guide/cgroup-v2.html>, <https://systemd.io/CGROUP_DELEGATION/>).
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+/// Where control groups are told of.
+pub const TREE: &str = "/sys/fs/cgroup";
+/// The file of a group that lists its processes.
+pub const PROCESSES: &str = "cgroup.procs";
+/// Controllers that a group may hand on to those below it, and those that it does.
+const OFFERED: &str = "cgroup.controllers";
+const HANDED_ON: &str = "cgroup.subtree_control";
+/// The controller of device memory, since Linux 6.14. NVIDIA's driver holds only groups that have it.
+pub const DEVICE_MEMORY: &str = "dmem";
+/// By these attributes systemd marks a group that it leaves to its service.
+const DELEGATED: [&str; 2] = ["user.delegate", "trusted.delegate"];
+
+/// Has every group between `top` and `group` hand these controllers on, so that `group` has them. One that the kernel
+/// lacks or refuses is left out.
+pub fn hand_on(top: &Path, group: &Path, controllers: &[&str]) {
+    let above = group.ancestors().skip(1);
+    let above: Vec<&Path> = above.take_while(|folder| folder.starts_with(top)).collect();
+    for folder in above.into_iter().rev() {
+        let listed = |file| fs::read_to_string(folder.join(file)).unwrap_or_default();
+        let (offered, handed_on) = (listed(OFFERED), listed(HANDED_ON));
+        let has = |list: &str, name: &str| list.split_whitespace().any(|one| one == name);
+        for name in controllers {
+            if has(&offered, name) && !has(&handed_on, name) {
+                // Each by itself: of several in one write all are refused with the first.
+                let file = File::options().append(true).open(folder.join(HANDED_ON));
+                let written = file.and_then(|mut file| writeln!(file, "+{name}"));
+                if let Err(error) = written {
+                    tracing::debug!(group = %folder.display(), name, %error, "a controller is not handed on");
+                }
+            }
+        }
+    }
+}
+
+/// The group of this process, if a service manager has left all below it to this service.
+pub fn delegated() -> Option<PathBuf> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let folder = Path::new(TREE).join(in_tree(&groups)?);
+    let is_marked = |name: &str| {
+        let mut value = [0_u8; 2];
+        let read = rustix::fs::getxattr(&folder, name, &mut value[..]);
+        read.is_ok_and(|length| value[..length] == *b"1")
+    };
+    let is_delegated = DELEGATED.into_iter().any(is_marked);
+    is_delegated.then_some(folder)
+}
+
+/// Where a process is in the tree, by its `/proc/PID/cgroup`.
+pub fn in_tree(groups: &str) -> Option<&str> {
+    groups.lines().find_map(|line| line.strip_prefix("0::/"))
+}
+
+/// Moves this process into a group of this name below `group`: one with processes hands no controllers on.
+pub fn move_below(group: &Path, name: &str) -> io::Result<()> {
+    let own = group.join(name);
+    fs::create_dir_all(&own)?;
+    fs::write(own.join(PROCESSES), "0")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A group as the kernel shows it: what it was offered, and nothing handed on.
+    fn group(folder: &Path, offered: &str) {
+        fs::create_dir_all(folder).unwrap();
+        fs::write(folder.join(OFFERED), offered).unwrap();
+        fs::write(folder.join(HANDED_ON), "").unwrap();
+    }
+
+    #[test]
+    fn controllers_are_handed_on_from_the_top_and_each_by_itself() {
+        let tree = tempfile::tempdir().unwrap();
+        let (top, unit) = (tree.path(), tree.path().join("system.slice/runs.service"));
+        group(top, "cpu io memory dmem\n");
+        group(&top.join("system.slice"), "cpu memory dmem\n");
+        group(&unit, "cpu memory dmem\n");
+        let run = unit.join("run-1");
+        group(&run, "");
+        let handed_on = |folder: &Path| fs::read_to_string(folder.join(HANDED_ON)).unwrap();
+        // What lies above a service's own group is its manager's.
+        hand_on(&unit, &run, &["memory", "cpu", "hugetlb"]);
+        assert_eq!(handed_on(&unit), "+memory\n+cpu\n");
+        assert_eq!(handed_on(top), "");
+        fs::write(top.join(HANDED_ON), "cpu memory dmem\n").unwrap();
+        hand_on(top, &run, &[DEVICE_MEMORY]);
+        assert_eq!(handed_on(top), "cpu memory dmem\n");
+        assert_eq!(handed_on(&top.join("system.slice")), "+dmem\n");
+        assert_eq!(handed_on(&unit), "+memory\n+cpu\n+dmem\n");
+        assert_eq!(handed_on(&run), "");
+    }
+}

@@ -1,0 +1,102 @@
+//! `flock` locks for a process that starts other programs.
+//!
+//! Between `fork` and `exec` a child has every open file of its parent, and with it every lock. Closing the file
+//! therefore does not release a lock while any thread starts a program, and neither does the death of the process.
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use std::fs::File;
+use std::io;
+use std::time::Duration;
+
+/// Together a second: longer than a child needs to reach `exec`, and short enough for a refusal.
+const RETRIES: u32 = 20;
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A lock on a file. Dropping it releases the lock at once, whoever else has the file open.
+#[derive(Debug)]
+pub struct FileLock(File);
+
+impl FileLock {
+    /// A shared lock; `None` while an exclusive one is held.
+    pub fn try_shared(file: &File) -> io::Result<Option<Self>> {
+        Self::try_take(file, FlockOperation::NonBlockingLockShared)
+    }
+
+    /// An exclusive lock; `None` while any other is held.
+    pub fn try_exclusive(file: &File) -> io::Result<Option<Self>> {
+        Self::try_take(file, FlockOperation::NonBlockingLockExclusive)
+    }
+
+    /// An exclusive lock whose last holder may just have been killed. Blocks for up to a second before it answers `None`.
+    pub fn take_over(file: &File) -> io::Result<Option<Self>> {
+        Self::retry(file, || std::thread::sleep(PAUSE))
+    }
+
+    fn retry(file: &File, mut pause: impl FnMut()) -> io::Result<Option<Self>> {
+        for _ in 0..RETRIES {
+            match Self::try_exclusive(file)? {
+                None => pause(),
+                taken => return Ok(taken),
+            }
+        }
+        Self::try_exclusive(file)
+    }
+
+    fn try_take(file: &File, operation: FlockOperation) -> io::Result<Option<Self>> {
+        let file = file.try_clone()?;
+        match flock(&file, operation) {
+            Ok(()) => Ok(Some(Self(file))),
+            Err(Errno::WOULDBLOCK) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // If this fails, closing the file still releases the lock, only later.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tempfile::NamedTempFile;
+
+    /// One file opened twice, as by two processes.
+    fn opened_twice() -> (File, File) {
+        let file = NamedTempFile::new().unwrap();
+        (file.reopen().unwrap(), file.reopen().unwrap())
+    }
+
+    #[test]
+    fn a_dropped_lock_is_free_while_a_child_still_has_the_file_open() {
+        let (first, second) = opened_twice();
+        let lock = FileLock::try_exclusive(&first).unwrap().unwrap();
+        // What `fork` gives a child.
+        let _inherited = first.try_clone().unwrap();
+        drop(first);
+        assert!(FileLock::try_shared(&second).unwrap().is_none());
+        drop(lock);
+        assert!(FileLock::try_exclusive(&second).unwrap().is_some());
+    }
+
+    #[test]
+    fn shared_locks_exclude_only_an_exclusive_one() {
+        let (first, second) = opened_twice();
+        let _lock = FileLock::try_shared(&first).unwrap().unwrap();
+        assert!(FileLock::try_exclusive(&second).unwrap().is_none());
+        assert!(FileLock::try_shared(&second).unwrap().is_some());
+    }
+
+    #[test]
+    fn a_takeover_waits_for_a_holder_that_goes_and_gives_up_on_one_that_stays() {
+        let (first, second) = opened_twice();
+        let mut holder = FileLock::try_exclusive(&first).unwrap();
+        assert!(FileLock::retry(&second, || ()).unwrap().is_none());
+        let taken = FileLock::retry(&second, || drop(holder.take()));
+        assert!(taken.unwrap().is_some());
+    }
+}

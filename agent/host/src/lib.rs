@@ -1,0 +1,16 @@
+//! The node's operating system: clocks, processes, signals, cgroups and files.
+
+pub mod beneath;
+pub mod boot_state;
+pub mod cgroups;
+pub mod clock;
+pub mod crash_points;
+pub mod disk;
+pub mod file_lock;
+pub mod info;
+pub mod processes;
+pub mod signals;
+pub mod subprocess;
+pub mod text;
+pub mod tree;
+pub mod unix_socket;

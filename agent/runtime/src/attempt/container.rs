@@ -1,0 +1,137 @@
+//! `container.json` in the attempt's folder, written before its container is started: so a container that somebody
+//! removed is not started again, and time limits count from the true start.
+
+use super::{LaunchFailure, storage_failure};
+use agent_core::{Key, Now, Observation};
+use agent_host::clock;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::path::Path;
+use std::{fs, io};
+
+const FILE: &str = "container.json";
+
+/// The start of a container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// The container's id.
+    pub container: String,
+    /// Start time, on `CLOCK_BOOTTIME`.
+    pub started_boottime_us: u64,
+    pub(crate) started_at_us: u64,
+    /// These are the times when the engine was asked to start it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_asked_for: bool,
+}
+
+impl Record {
+    /// For a container that is about to be started.
+    pub fn asked_for(container: &str) -> Self {
+        Self {
+            is_asked_for: true,
+            ..Self::now(container)
+        }
+    }
+
+    /// With the true start, once the engine says it. A busy one takes seconds to start a container, which are no part of the
+    /// run's time. A clock that was set since moves it to no time before the engine was asked.
+    pub fn started(self, engine_says: Option<Now>) -> Self {
+        let Some(started) = engine_says.filter(|_| self.is_asked_for) else {
+            return self;
+        };
+        Self {
+            started_boottime_us: started.boottime_us.max(self.started_boottime_us),
+            started_at_us: started.wall_us.max(self.started_at_us),
+            is_asked_for: false,
+            ..self
+        }
+    }
+
+    /// For a container that was found without its record.
+    pub fn now(container: &str) -> Self {
+        let now = clock::now();
+        Self {
+            container: container.to_owned(),
+            started_boottime_us: now.boottime_us,
+            started_at_us: now.wall_us,
+            is_asked_for: false,
+        }
+    }
+
+    /// As an observation.
+    pub fn running(&self) -> Observation {
+        Observation::Running {
+            started_boottime_us: self.started_boottime_us,
+            at_us: self.started_at_us,
+        }
+    }
+
+    /// Id of the container of the attempt with this folder, without asking the engine.
+    pub fn container_of(folder: &Path) -> Option<String> {
+        Some(Self::read(folder).ok()??.container)
+    }
+
+    /// Reads the record from an attempt's folder, if there is one.
+    pub fn read(folder: &Path) -> Result<Option<Self>, LaunchFailure> {
+        let path = folder.join(FILE);
+        let text = match fs::read(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(storage_failure(&path, &error)),
+        };
+        // Replaced by rename only, so a file that cannot be read was not written by us.
+        serde_json::from_slice(&text).map(Some).map_err(|error| {
+            LaunchFailure::node(format!("{} cannot be read: {error}", path.display()))
+        })
+    }
+
+    /// Writes the record to an attempt's folder.
+    pub fn write(&self, folder: &Path) -> Result<(), LaunchFailure> {
+        let _place = agent_host::crash_points::around("persist", FILE);
+        let path = folder.join(FILE);
+        let temporary = folder.join("container.json.part");
+        serde_json::to_vec(self)
+            .map_err(io::Error::from)
+            .and_then(|text| fs::write(&temporary, text))
+            .and_then(|()| fs::rename(&temporary, &path))
+            .map_err(|error| storage_failure(&path, &error))
+    }
+
+    /// Removes the record from an attempt's folder.
+    pub fn remove(folder: &Path) {
+        // Left behind, it turns a later start into "lost", which is safe.
+        let _ = fs::remove_file(folder.join(FILE));
+    }
+}
+
+/// The member to which a container with these labels belongs.
+pub fn labelled_key(labels: &HashMap<String, String>) -> Option<Key> {
+    let [run, attempt, member] =
+        ["run", "attempt", "member"].map(|name| labels.get(&format!("platform.{name}")));
+    format!("{}-{}-{}", run?, attempt?, member?).parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_that_an_engine_takes_to_start_a_container_is_not_the_runs() {
+        let at = |us: u64| Now {
+            boottime_us: us,
+            wall_us: 1_000 + us,
+        };
+        let asked = Record {
+            container: "c".to_owned(),
+            started_boottime_us: 50,
+            started_at_us: 1_050,
+            is_asked_for: true,
+        };
+        let started = asked.clone().started(Some(at(90)));
+        assert_eq!(started.started_boottime_us, 90);
+        assert_eq!(started.started_at_us, 1_090);
+        // The engine is believed once: its clock may be set later.
+        assert_eq!(started.clone().started(Some(at(95))), started);
+        assert_eq!(asked.started(Some(at(10))).started_boottime_us, 50);
+    }
+}

@@ -1,0 +1,218 @@
+//! Secrets of members as files in memory: in no record, no environment and no log, and on no disk.
+//!
+//! Each member has a folder of its own beneath `/dev/shm`, named after its attempt's folder, so that the next agent
+//! finds it without a word. It goes when the member ends. Those of one agent lie in one folder, which is closed to
+//! workloads without a container where they can have mounts of their own; elsewhere they are the
+//! same user's, and could read each other's.
+
+use crate::attempt::{Attempt, LaunchFailure};
+use agent_core::Key;
+use agent_host::beneath;
+use futures::future::BoxFuture;
+use rustix::fs::statfs;
+use sha2::{Digest, Sha256};
+use std::collections::HashMap;
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+const IN_MEMORY: &str = "/dev/shm";
+const NAME: &str = "platform-secrets-";
+/// `TMPFS_MAGIC` of statfs(2).
+const TMPFS: i64 = 0x0102_1994;
+
+/// Who knows the values: the coordinator, or a test.
+pub trait SecretSource: Send + Sync + std::fmt::Debug + 'static {
+    /// The values of what a member may read, by name.
+    fn secrets(
+        &self,
+        key: Key,
+        epoch: u64,
+    ) -> BoxFuture<'_, Result<HashMap<String, Vec<u8>>, LaunchFailure>>;
+}
+
+/// Where the secrets of an attempt are, if it has asked for any.
+pub fn folder(attempt: &Attempt) -> Option<PathBuf> {
+    let secrets = &attempt.assignment.workload.secrets;
+    (!secrets.is_empty()).then(|| path(&attempt.folder))
+}
+
+fn path(attempt: &Path) -> PathBuf {
+    of_all(attempt).join(digest(attempt))
+}
+
+/// Where the secrets of all attempts beside this one are.
+pub fn of_all(attempt: &Path) -> PathBuf {
+    in_memory(NAME, attempt.parent().unwrap_or(attempt))
+}
+
+/// Where an agent of before 0.2 has put those of an attempt, which may live on.
+fn path_before(attempt: &Path) -> PathBuf {
+    in_memory(NAME, attempt)
+}
+
+/// A folder in memory that belongs to one on the disk.
+pub(crate) fn in_memory(name: &str, of: &Path) -> PathBuf {
+    Path::new(IN_MEMORY).join(format!("{name}{}", digest(of)))
+}
+
+fn digest(of: &Path) -> String {
+    let digest = Sha256::digest(of.as_os_str().as_encoded_bytes());
+    hex::encode(&digest[..8])
+}
+
+/// Asks for the values and writes them into memory. Safe to repeat.
+pub(crate) async fn lay_out(
+    attempt: &Attempt,
+    source: &dyn SecretSource,
+) -> Result<(), LaunchFailure> {
+    let values = source.secrets(attempt.key(), attempt.assignment.epoch);
+    let values = values.await?;
+    let folder = path(&attempt.folder);
+    write(&folder, &values).map_err(|error| {
+        // What is half there is of no use to anybody.
+        let _ = fs::remove_dir_all(&folder);
+        LaunchFailure::node(format!(
+            "its secrets cannot be written to {}: {error}",
+            folder.display()
+        ))
+    })
+}
+
+fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
+    if statfs(IN_MEMORY)?.f_type != TMPFS {
+        return Err(io::Error::other(format!(
+            "{IN_MEMORY} is not in memory: mount a tmpfs there"
+        )));
+    }
+    remove_folder(folder)?;
+    let _place = agent_host::crash_points::around("persist", "secrets");
+    match make(folder) {
+        // The end of another run has just removed the folder of all, which was empty.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => make(folder)?,
+        made => made?,
+    }
+    for (name, value) in values {
+        // The coordinator lets no other name in; a file elsewhere would be worse than a run that fails.
+        if name.contains('/') || name.starts_with('.') {
+            return Err(io::Error::other(format!("{name:?} is no file's name")));
+        }
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o400)
+            .open(folder.join(name))?;
+        file.write_all(value)?;
+    }
+    Ok(())
+}
+
+fn make(folder: &Path) -> io::Result<()> {
+    let mut private = DirBuilder::new();
+    private.mode(0o700);
+    if let Some(all) = folder.parent() {
+        match private.create(all) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => check_own(all)?,
+        }
+    }
+    private.create(folder)
+}
+
+/// The values of an attempt's secrets, held in memory until its outputs are checked for them.
+#[derive(Clone, Default)]
+pub struct Values(pub Vec<Vec<u8>>);
+
+impl std::fmt::Debug for Values {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} secrets", self.0.len())
+    }
+}
+
+/// `None` if one of them is gone, as after a reboot.
+pub fn values(attempt: &Attempt) -> Option<Values> {
+    /// The workload may have replaced the file.
+    const MAX_BYTES: u64 = 1 << 20;
+    let read = |name: &String| {
+        let folder = beneath::root(&path(&attempt.folder)).ok()??;
+        let mut value = Vec::new();
+        beneath::open(&folder, name)
+            .ok()?
+            .take(MAX_BYTES)
+            .read_to_end(&mut value)
+            .ok()?;
+        Some(value.trim_ascii().to_vec())
+    };
+    let names = attempt.assignment.workload.secrets.iter();
+    names.map(read).collect::<Option<_>>().map(Values)
+}
+
+/// Forgets the secrets of the attempt with this folder, if there are any.
+pub fn remove(attempt: &Path) -> io::Result<()> {
+    remove_folder(&path(attempt))?;
+    // Of the last one the folder of all goes as well.
+    let _ = fs::remove_dir(of_all(attempt));
+    remove_folder(&path_before(attempt))
+}
+
+fn remove_folder(folder: &Path) -> io::Result<()> {
+    match check_own(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+        Ok(()) => fs::remove_dir_all(folder),
+    }
+}
+
+/// Everybody may make things in there, and the names can be guessed.
+fn check_own(folder: &Path) -> io::Result<()> {
+    let about = fs::symlink_metadata(folder)?;
+    if !about.is_dir() || about.uid() != rustix::process::geteuid().as_raw() {
+        return Err(io::Error::other("somebody else has put something there"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    #[test]
+    fn values_are_files_in_memory_that_their_owner_alone_may_read_until_they_are_forgotten() {
+        let attempts = tempfile::tempdir().unwrap();
+        let attempt = attempts.path().join("run-1-1-0");
+        let folder = path(&attempt);
+        let values = HashMap::from([("HF_TOKEN".to_owned(), b"s3cret".to_vec())]);
+        write(&folder, &values).unwrap();
+        let file = folder.join("HF_TOKEN");
+        assert_eq!(fs::read(&file).unwrap(), b"s3cret");
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode(&folder), mode(&file)), (0o700, 0o400));
+        write(&folder, &HashMap::new()).unwrap();
+        assert!(!file.exists(), "what was there before is gone");
+        remove(&attempt).unwrap();
+        assert!(!of_all(&attempt).exists());
+        fs::create_dir(path_before(&attempt)).unwrap();
+        remove(&attempt).unwrap();
+        assert!(!path_before(&attempt).exists());
+    }
+
+    #[test]
+    fn nothing_is_written_where_somebody_has_laid_a_link_or_outside_the_folder() {
+        let attempts = tempfile::tempdir().unwrap();
+        let attempt = attempts.path().join("run-1-1-0");
+        let (all, folder) = (of_all(&attempt), path(&attempt));
+        let value = |name: &str| HashMap::from([(name.to_owned(), b"s3cret".to_vec())]);
+        std::os::unix::fs::symlink(attempts.path(), &all).unwrap();
+        assert!(write(&folder, &value("KEY")).is_err());
+        fs::remove_file(&all).unwrap();
+        fs::create_dir(&all).unwrap();
+        std::os::unix::fs::symlink(attempts.path(), &folder).unwrap();
+        assert!(write(&folder, &value("KEY")).is_err());
+        assert_eq!(fs::read_dir(&attempts).unwrap().count(), 0);
+        fs::remove_file(&folder).unwrap();
+        assert!(write(&folder, &value("../KEY")).is_err());
+        remove(&attempt).unwrap();
+    }
+}

@@ -1,0 +1,75 @@
+//! Where a workload that serves listens: a socket in a folder that no other user can enter.
+//!
+//! The path of a socket has 107 bytes at most, and a data folder may lie deeper than that. Then the socket's
+//! folder lies in `/tmp`, and a link in the attempt's folder leads there: by it the next agent finds it, and
+//! by it it is removed with the attempt.
+
+use agent_host::beneath;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+const FOLDER: &str = "serve";
+const SOCKET: &str = "socket";
+/// `sun_path` of a socket's address, without the zero at its end.
+const LONGEST_PATH_BYTES: usize = 107;
+const SHORT: &str = "/tmp";
+const SHORT_NAME: &str = "platform-serve-";
+
+/// Makes the socket's folder. Safe to repeat.
+pub fn make(attempt: &Path) -> io::Result<()> {
+    let folder = attempt.join(FOLDER);
+    // Through the link, if it is one: what it leads to is gone after a boot.
+    if folder.is_dir() {
+        return Ok(());
+    }
+    match fs::remove_file(&folder) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut private = DirBuilder::new();
+    private.mode(0o700);
+    if is_short(&folder.join(SOCKET)) {
+        return private.create(&folder);
+    }
+    // Whoever makes a folder there first has it; a name that is taken is somebody else's.
+    let names = (0_u64..).map(|number| format!("{SHORT_NAME}{}-{number}", std::process::id()));
+    for short in names.map(|name| Path::new(SHORT).join(name)) {
+        match private.create(&short) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
+            Ok(()) => return symlink(short, &folder),
+        }
+    }
+    Err(io::ErrorKind::AlreadyExists.into())
+}
+
+/// Where the socket of an attempt with this folder is, or will be.
+pub fn path(attempt: &Path) -> PathBuf {
+    let folder = attempt.join(FOLDER);
+    fs::read_link(&folder).unwrap_or(folder).join(SOCKET)
+}
+
+/// Removes what of it lies outside the attempt's folder.
+pub(crate) fn remove(attempt: &Path) -> io::Result<()> {
+    let Ok(short) = fs::read_link(attempt.join(FOLDER)) else {
+        return Ok(());
+    };
+    // The workload could have changed the link: nothing is removed but what `make` can have made.
+    let is_ours = short.parent() == Some(Path::new(SHORT))
+        && short
+            .file_name()
+            .and_then(|name| name.to_str())
+            .is_some_and(|name| name.starts_with(SHORT_NAME));
+    if !is_ours {
+        return Ok(());
+    }
+    beneath::remove_folder(&short)
+}
+
+/// Whether a socket can have this path, also in a report and in a variable, which are text.
+fn is_short(path: &Path) -> bool {
+    path.to_str()
+        .is_some_and(|path| path.len() <= LONGEST_PATH_BYTES)
+}

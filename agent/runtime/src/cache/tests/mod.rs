@@ -1,0 +1,4 @@
+//! Invalid archives and file lists are rejected.
+
+mod files;
+mod package;

@@ -1,0 +1,340 @@
+//! What every runtime needs of its node: where blobs and the SDK lie, whom to tell, and the one
+//! environment that a workload gets, the same in a process and in a container.
+
+use super::api::ApiSocket;
+use super::events::RuntimeEvents;
+use super::threads::{self, PROCESSES_FOR_TORCHRUN};
+use super::{Progress, gpus, proxy};
+use crate::attempt::secrets::{self, SecretSource};
+use crate::attempt::{Attempt, LaunchFailure, socket, storage_failure};
+use crate::binds::Binds;
+use crate::cache::blobs::BlobCache;
+use crate::cache::{files, package};
+use crate::infiniband;
+use crate::mps::{self, Mps};
+use agent_core::{Assignment, GrantedDevice};
+use agent_telemetry::CudaIndices;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Environment variable of the agent: the default interval of system metrics, in seconds, or `off`.
+pub const SYSTEM_METRICS: &str = "PLATFORM_SYSTEM_METRICS";
+/// Default port of the rendezvous, spread by run so that two runs on a node do not collide.
+const FIRST_RENDEZVOUS_PORT: u64 = 29_500;
+const RENDEZVOUS_PORTS: u64 = 1_000;
+/// Has JAX and TensorFlow take memory as they need it
+/// (<https://docs.jax.dev/en/latest/gpu_memory_allocation.html>, <https://www.tensorflow.org/guide/gpu>).
+const SPARING: [(&str, &str); 2] = [
+    ("XLA_PYTHON_CLIENT_PREALLOCATE", "false"),
+    ("TF_FORCE_GPU_ALLOW_GROWTH", "true"),
+];
+/// Adapters that NCCL may use: <https://docs.nvidia.com/deeplearning/nccl/user-guide/docs/env.html#nccl-ib-hca>.
+const NEAR_ADAPTERS: &str = "NCCL_IB_HCA";
+
+/// The node as runtimes see it; shared by all of them.
+#[derive(Debug)]
+pub struct NodeContext {
+    /// Where events go.
+    pub events: RuntimeEvents,
+    /// Packages by content.
+    pub blobs: Arc<BlobCache>,
+    /// Folder to put in front of PYTHONPATH: it holds `engineersofai_platform`.
+    pub sdk: PathBuf,
+    /// This node's name.
+    pub node: String,
+    /// Where other machines reach it; absent: they do not, or it has joined no cluster.
+    pub address: Option<IpAddr>,
+    /// The link that has this address.
+    pub link: Option<String>,
+    /// How many devices it has, simulated ones aside.
+    pub devices: u32,
+    /// CUDA's index of each of them.
+    pub cuda_indices: CudaIndices,
+    /// Folders of the node that containers see.
+    pub binds: Binds,
+    /// Holds runs to their part of a device; absent: nobody asked for it.
+    pub mps: Option<Arc<Mps>>,
+    /// Who knows secrets; absent: nobody that can be asked.
+    pub secrets: Option<Arc<dyn SecretSource>>,
+    /// Leads containers of pipelines to the coordinators; absent: there are none.
+    pub api: Option<ApiSocket>,
+}
+
+/// Where a workload finds what is laid out for it, as it sees the paths.
+#[derive(Debug, Clone, Copy)]
+pub struct Places<'a> {
+    /// Root of its unpacked package.
+    pub work: &'a Path,
+    /// Its journal is written there.
+    pub spool: &'a Path,
+    /// Put in front of PYTHONPATH.
+    pub sdk: &'a Path,
+    /// Of one that serves.
+    pub socket: Option<&'a Path>,
+    /// Of one that has asked for any.
+    pub secrets: Option<&'a Path>,
+    /// The link that leads to the rest of its gang.
+    pub link: Option<&'a str>,
+    /// Where the first of its gang is; absent: by the name of the first one's node.
+    pub master: Option<&'a str>,
+    /// Comma-separated URLs of the coordinators; may be empty.
+    pub coordinators: &'a str,
+}
+
+/// Whether others may have the rest of its memory. What the whole has stands in the name of its model: `A100-80G`.
+fn is_part(device: &GrantedDevice) -> bool {
+    let whole_gib = device.model.rsplit_once('-');
+    let whole_gib = whole_gib.and_then(|(_, memory)| memory.strip_suffix('G')?.parse::<u64>().ok());
+    let is_capped = |whole_gib: u64| device.memory_mib > 0 && device.memory_mib < whole_gib * 900;
+    device.share_milli < GrantedDevice::WHOLE_MILLI || whole_gib.is_some_and(is_capped)
+}
+
+impl NodeContext {
+    /// Makes the work folder of an attempt, with its package and the files of its list, and where it
+    /// serves the folder of its socket. Safe to repeat after a crash in between.
+    pub async fn lay_out(
+        &self,
+        attempt: &Attempt,
+        progress: &Progress,
+    ) -> Result<(), LaunchFailure> {
+        let workload = &attempt.assignment.workload;
+        let work = attempt.work();
+        if workload.serves {
+            socket::make(&attempt.folder)
+                .map_err(|error| storage_failure(&attempt.folder, &error))?;
+        }
+        if !workload.secrets.is_empty() {
+            let nobody = || LaunchFailure::node("nobody here can be asked for its secrets");
+            let source = self.secrets.as_deref().ok_or_else(nobody)?;
+            secrets::lay_out(attempt, source).await?;
+        }
+        if workload.source_sha256.is_empty() {
+            package::clear(&work)?;
+        } else {
+            progress.report("unpacking the package");
+            let blob = self.blobs.fetch(&workload.source_sha256).await;
+            let blob = blob.map_err(|failure| failure.about("the package"))?;
+            let work = work.clone();
+            tokio::task::spawn_blocking(move || package::unpack(blob.path(), &work))
+                .await
+                .map_err(|error| LaunchFailure::node(format!("unpacking stopped: {error}")))??;
+        }
+        if workload.files_sha256.is_empty() {
+            return Ok(());
+        }
+        progress.report("fetching files");
+        let list = self.blobs.fetch(&workload.files_sha256).await;
+        let list = list.map_err(|failure| failure.about("the list of files"))?;
+        files::lay_out(files::read(list).await?, &work, &self.blobs).await
+    }
+
+    /// The variables of a workload: the user's own, and those of the platform, which win so that no run can pass for
+    /// another. `inherited` are those that it also gets from its node or image; the result overrides them.
+    pub fn environment(
+        &self,
+        attempt: &Attempt,
+        places: Places<'_>,
+        inherited: &BTreeMap<String, String>,
+    ) -> BTreeMap<String, String> {
+        let assignment = &attempt.assignment;
+        let own = &assignment.workload.environment;
+        let lookup = |name: &str| own.get(name).or(inherited.get(name)).map(String::as_str);
+        let mut variables = own.clone();
+        let threads = threads::defaults(assignment, lookup);
+        for (name, value) in defaults(assignment, places).into_iter().chain(threads) {
+            variables.entry(name.to_owned()).or_insert(value);
+        }
+        let ours = [
+            self.of_run(attempt),
+            of_places(places),
+            of_devices(&assignment.devices, self.device_indices(attempt)),
+            proxy::exemptions(places.coordinators, lookup),
+            of_gang(assignment, places),
+        ];
+        for (name, value) in ours.into_iter().flatten() {
+            variables.insert(name.to_owned(), value);
+        }
+        let python_path = match variables.get("PYTHONPATH").filter(|path| !path.is_empty()) {
+            Some(own) => format!("{}:{own}", places.sdk.display()),
+            None => places.sdk.display().to_string(),
+        };
+        variables.insert("PYTHONPATH".to_owned(), python_path);
+        variables
+    }
+
+    /// CUDA's indices of the attempt's devices; none if an index could select the GPU of another run.
+    fn device_indices(&self, attempt: &Attempt) -> Option<Vec<String>> {
+        // An MPS daemon renumbers its GPU to 0, and a client that cannot reach it uses the node's GPU 0
+        // (<https://docs.nvidia.com/deploy/mps/latest/appendix-environment-variables.html>).
+        if mps::device_of(attempt).is_some() {
+            return None;
+        }
+        let index = |device: &GrantedDevice| match device.simulated {
+            true => Some(device.index),
+            false => self.cuda_indices.get(&device.id),
+        };
+        let mut devices = attempt.assignment.devices.iter();
+        let indices = devices
+            .clone()
+            .map(|device| Some(index(device)?.to_string()));
+        let indices = indices.collect::<Option<Vec<String>>>()?;
+        let is_bus_order = || {
+            gpus::is_bus_order(gpus::all(Path::new("/")), |uuid| {
+                self.cuda_indices.get(uuid)
+            })
+        };
+        (devices.all(|device| device.simulated) || is_bus_order()).then_some(indices)
+    }
+
+    /// Which run it is, whose, and how it is told of its end.
+    fn of_run(&self, attempt: &Attempt) -> Variables {
+        let workload = &attempt.assignment.workload;
+        let key = attempt.key();
+        let mut variables = vec![
+            ("PLATFORM_RUN_ID", attempt.tracked_run()),
+            ("PLATFORM_RUN_NAME", workload.name.clone()),
+            ("PLATFORM_ATTEMPT", key.attempt.to_string()),
+            ("PLATFORM_MEMBER", key.member.to_string()),
+            ("PLATFORM_SENDER", "agent".to_owned()),
+            (
+                "PLATFORM_TAGS",
+                serde_json::json!(workload.tags).to_string(),
+            ),
+            ("PLATFORM_TENANT", workload.tenant.clone()),
+            ("PLATFORM_USER", workload.user.clone()),
+            ("PLATFORM_NODE", self.node.clone()),
+            ("PYTHONUNBUFFERED", "1".to_owned()),
+            // Programs that give themselves a title write it over their environment, by which they are known.
+            ("SPT_NOENV", "1".to_owned()),
+        ];
+        if !workload.model.is_empty() {
+            variables.push(("PLATFORM_MODEL", workload.model.clone()));
+        }
+        if let Some(warning) = workload.warning {
+            let before_seconds = warning.before_ms / 1000;
+            variables.extend([
+                ("PLATFORM_WARN_SIGNAL", warning.signal.as_str().to_owned()),
+                ("PLATFORM_WARN_BEFORE_SECONDS", before_seconds.to_string()),
+            ]);
+        }
+        variables
+    }
+}
+
+type Variables = Vec<(&'static str, String)>;
+
+/// What a workload has unless its user has set it otherwise.
+fn defaults(assignment: &Assignment, places: Places<'_>) -> Variables {
+    let processes = assignment.devices.len().max(1);
+    let mut variables = vec![
+        (PROCESSES_FOR_TORCHRUN, processes.to_string()),
+        ("PET_MASTER_PORT", rendezvous_port(assignment).to_string()),
+    ];
+    // The SDK reports its interval to the agent, so it needs the same default.
+    if let Ok(interval) = std::env::var(SYSTEM_METRICS) {
+        variables.push((SYSTEM_METRICS, interval));
+    }
+    // Else they take most of a GPU before they need it, and are ended for it.
+    if assignment.devices.iter().any(is_part) {
+        variables.extend(SPARING.map(|(name, value)| (name, value.to_owned())));
+    }
+    if !is_gang(assignment) {
+        return variables;
+    }
+    // Left to themselves, NCCL takes the first link that is up, which may be a bridge, and Gloo the one that the
+    // machine's name stands for, which may be loopback.
+    if let Some(link) = places.link {
+        variables.extend([
+            ("NCCL_SOCKET_IFNAME", format!("={link}")),
+            ("GLOO_SOCKET_IFNAME", link.to_owned()),
+        ]);
+    }
+    let devices = assignment.devices.iter().map(|device| device.id.as_str());
+    let near = infiniband::near(&devices.collect::<Vec<_>>());
+    if !near.is_empty() {
+        variables.push((NEAR_ADAPTERS, format!("={}", near.join(","))));
+    }
+    variables
+}
+
+/// Where it finds what is laid out for it.
+fn of_places(places: Places<'_>) -> Variables {
+    let places = [
+        ("PLATFORM_WORK_DIR", Some(places.work)),
+        ("PLATFORM_SPOOL", Some(places.spool)),
+        ("PLATFORM_SECRETS", places.secrets),
+        ("PLATFORM_SERVE_SOCKET", places.socket),
+    ];
+    let known = places.into_iter();
+    let known = known.filter_map(|(name, place)| Some((name, place?.display().to_string())));
+    known.collect()
+}
+
+/// Its devices, by the names under which CUDA finds them. Indices are preferred because DeepSpeed and vLLM parse
+/// `CUDA_VISIBLE_DEVICES` as integers.
+fn of_devices(devices: &[GrantedDevice], indices: Option<Vec<String>>) -> Variables {
+    let told = devices.iter().map(|device| {
+        serde_json::json!({
+            "id": device.id,
+            "index": device.index,
+            "model": device.model,
+            "share_milli": device.share_milli,
+            "memory_mib": device.memory_mib,
+            "simulated": device.simulated,
+        })
+    });
+    let told = serde_json::Value::from_iter(told);
+    let uuids: Vec<String> = devices.iter().map(|device| device.id.clone()).collect();
+    let mut variables = vec![
+        ("PLATFORM_DEVICES", told.to_string()),
+        ("PLATFORM_GPU_UUIDS", uuids.join(",")),
+        ("CUDA_VISIBLE_DEVICES", indices.unwrap_or(uuids).join(",")),
+        ("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned()),
+    ];
+    let cap = devices.iter().map(|device| device.memory_mib).max();
+    if let Some(cap) = cap.filter(|cap| *cap > 0) {
+        variables.push(("PLATFORM_GPU_MEMORY_MIB", cap.to_string()));
+    }
+    variables
+}
+
+fn rendezvous_port(assignment: &Assignment) -> u64 {
+    FIRST_RENDEZVOUS_PORT + assignment.key.run % RENDEZVOUS_PORTS
+}
+
+fn is_gang(assignment: &Assignment) -> bool {
+    assignment.member_count > 1
+}
+
+/// How the members of a gang find each other.
+fn of_gang(assignment: &Assignment, places: Places<'_>) -> Variables {
+    if !is_gang(assignment) {
+        return Variables::new();
+    }
+    let first_node = assignment.member_nodes.first().map(String::as_str);
+    let reached_at = assignment.master_address.map(|address| address.to_string());
+    let master = places.master.or(reached_at.as_deref()).or(first_node);
+    let master = master.unwrap_or_default().to_owned();
+    let port = rendezvous_port(assignment);
+    let rank = assignment.key.member.to_string();
+    let count = assignment.member_count.to_string();
+    let mut variables = vec![
+        // For `torchrun`, which reads its own flags so, and starts a program for each GPU.
+        ("PET_NODE_RANK", rank.clone()),
+        ("PET_NNODES", count.clone()),
+        ("PET_MASTER_ADDR", master.clone()),
+        ("PET_MASTER_PORT", port.to_string()),
+        ("NODE_RANK", rank.clone()),
+        ("RANK", rank),
+        ("WORLD_SIZE", count),
+        ("MASTER_ADDR", master),
+        ("MASTER_PORT", port.to_string()),
+    ];
+    // For a program that is started once on each node.
+    if assignment.devices.len() <= 1 {
+        variables.push(("LOCAL_RANK", "0".to_owned()));
+    }
+    variables
+}

@@ -1,0 +1,97 @@
+//! What the driver tells of its GPUs beside NVML: a folder for each, named after its place on the bus.
+
+use std::fs;
+use std::path::Path;
+
+/// Beside the GPUs themselves every program needs these.
+const COMMON: [&str; 3] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools"];
+
+/// A GPU, as `/proc/driver/nvidia/gpus/PLACE/information` tells of it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Gpu {
+    pub(super) uuid: String,
+    /// On the bus.
+    pub(super) address: String,
+    /// Number of its device file.
+    minor: u32,
+}
+
+/// All of the machine beneath this root.
+pub(super) fn all(root: &Path) -> Vec<Gpu> {
+    let folders = fs::read_dir(root.join("proc/driver/nvidia/gpus"));
+    let folders = folders.into_iter().flatten().flatten();
+    let read = |folder: fs::DirEntry| {
+        let information = fs::read_to_string(folder.path().join("information")).ok()?;
+        let told = |name: &str| {
+            let mut lines = information.lines();
+            lines.find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+        };
+        Some(Gpu {
+            uuid: told("GPU UUID:")?,
+            address: folder.file_name().into_string().ok()?,
+            minor: told("Device Minor:")?.parse().ok()?,
+        })
+    };
+    folders.filter_map(read).collect()
+}
+
+/// Whether these indices by UUID follow the PCI bus order, as CUDA's do. NVML does not guarantee that its own do.
+pub(super) fn is_bus_order(mut gpus: Vec<Gpu>, index: impl Fn(&str) -> Option<u32>) -> bool {
+    gpus.sort_by(|one, other| one.address.cmp(&other.address));
+    gpus.iter().filter_map(|gpu| index(&gpu.uuid)).is_sorted()
+}
+
+/// The device files by which a program uses these GPUs, each an id and an index. None of an instance of one, which has
+/// files of its own that the driver's hook alone knows.
+pub fn nodes(devices: &[(String, u32)]) -> Vec<String> {
+    let all = all(Path::new("/"));
+    let minor =
+        |(id, _): &(String, u32)| all.iter().find(|gpu| gpu.uuid == *id).map(|gpu| gpu.minor);
+    let Some(minors) = devices.iter().map(minor).collect::<Option<Vec<u32>>>() else {
+        return Vec::new();
+    };
+    let own = minors.iter().map(|minor| format!("/dev/nvidia{minor}"));
+    let common = COMMON.iter().map(|name| format!("/dev/{name}"));
+    own.chain(common)
+        .filter(|path| Path::new(path).exists())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn indices_that_differ_from_the_bus_order_are_detected() {
+        let check = |addresses: [&str; 2]| {
+            let gpus = addresses
+                .into_iter()
+                .zip(0_u32..)
+                .map(|(address, minor)| Gpu {
+                    uuid: minor.to_string(),
+                    address: address.to_owned(),
+                    minor,
+                });
+            is_bus_order(gpus.collect(), |uuid| uuid.parse().ok())
+        };
+        assert!(check(["0000:09:00.0", "0000:0a:00.0"]));
+        assert!(!check(["0001:03:00.0", "0000:0a:00.0"]));
+    }
+
+    #[test]
+    fn a_gpu_is_told_with_its_place_and_the_number_of_its_file() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path().join("proc/driver/nvidia/gpus/0000:03:00.0");
+        fs::create_dir_all(&folder).unwrap();
+        let information = "Model: \t\t NVIDIA H100\nGPU UUID: \t GPU-1\nDevice Minor: \t 4\n";
+        fs::write(folder.join("information"), information).unwrap();
+        let expected = Gpu {
+            uuid: "GPU-1".to_owned(),
+            address: "0000:03:00.0".to_owned(),
+            minor: 4,
+        };
+        assert_eq!(all(root.path()), [expected]);
+        // This machine has no such GPU.
+        assert_eq!(nodes(&[("GPU-1".to_owned(), 0)]), [""; 0]);
+    }
+}

@@ -1,0 +1,184 @@
+//! A daemon of MPS in a container, for it alone: it ends with it, nobody else's memory is there, and no error but its
+//! own ends what runs in it. NVIDIA's toolkit puts the programs into the container with the driver.
+//!
+//! Processors are not parted here. Several daemons of one device take turns on it, and who has its turn had better have
+//! all of them.
+
+use super::Mps;
+use super::daemon::shared;
+use crate::attempt::Attempt;
+use agent_host::beneath;
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+/// What the daemon is begun by.
+pub const SHELL: &str = "/bin/sh";
+/// Among the temporary files of an attempt whose container is to have a daemon: where its sockets are.
+const FOLDER: &str = "mps";
+/// In that folder once the daemon has a server.
+const SERVES: &str = "serves";
+/// Without a server, whoever used the device would be refused by the daemon. So there is none then, and the container
+/// is watched alone. A server takes a second or so to begin, and some seconds after which it never will.
+const BEGIN: &str = r#"
+ask() { echo "$1" | nvidia-cuda-mps-control; }
+serves() {
+  nvidia-cuda-mps-control -d && ask "start_server -uid $(id -u)" || return
+  for _ in 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20; do
+    server=$(ask get_server_list)
+    [ "$server" ] && [ "$(ask "get_server_status $server")" = ACTIVE ] && return
+    sleep 0.25 || return
+  done
+  false
+}
+if serves; then
+  true > "$CUDA_MPS_PIPE_DIRECTORY/serves"
+else
+  ask "quit -t 1"
+  unset CUDA_MPS_PIPE_DIRECTORY CUDA_MPS_LOG_DIRECTORY CUDA_MPS_PINNED_DEVICE_MEM_LIMIT
+fi > /dev/null 2>&1
+exec "$@""#;
+/// A server takes some of the device itself, which is seen as its container's.
+const SERVER_MIB: u64 = 64;
+
+impl Mps {
+    /// Has the container of an attempt begin with a daemon, if that can hold it and nothing better does. `variables` are
+    /// the names of those that its image sets.
+    ///
+    /// # Errors
+    ///
+    /// The disk's.
+    pub fn lay_out<'a>(
+        &self,
+        attempt: &Attempt,
+        variables: impl IntoIterator<Item = &'a str>,
+    ) -> io::Result<()> {
+        // What an image does by itself begins with nothing else, and shells pass on no variable of another name.
+        let is_passed_on = |name: &str| {
+            let is_letter = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
+            let is_inner = |byte: u8| is_letter(byte) || byte.is_ascii_digit();
+            name.bytes().next().is_some_and(is_letter) && name.bytes().all(is_inner)
+        };
+        let begins = !attempt.assignment.workload.command.is_empty()
+            && variables.into_iter().all(is_passed_on);
+        match self.device_for(attempt) {
+            Some(_) if begins => fs::create_dir_all(attempt.temporary().join(FOLDER)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether the container is to begin with a daemon.
+pub fn is_laid_out(attempt: &Attempt) -> bool {
+    attempt.temporary().join(FOLDER).is_dir()
+}
+
+/// Has a container that was never started begin without one.
+///
+/// # Errors
+///
+/// The disk's.
+pub fn remove(attempt: &Attempt) -> io::Result<()> {
+    fs::remove_dir(attempt.temporary().join(FOLDER))
+}
+
+/// Puts the daemon in front of a command; `temporary` is where the container has the attempt's temporary files.
+pub fn begin(
+    attempt: &Attempt,
+    temporary: &str,
+    command: Vec<String>,
+    environment: &mut BTreeMap<String, String>,
+) -> Vec<String> {
+    let Some(device) = shared(&attempt.assignment).filter(|_| is_laid_out(attempt)) else {
+        return command;
+    };
+    let folder = format!("{temporary}/{FOLDER}");
+    let limit_mib = device.memory_mib.saturating_sub(SERVER_MIB).max(1);
+    environment.extend(
+        [
+            ("CUDA_MPS_PIPE_DIRECTORY", folder.clone()),
+            ("CUDA_MPS_LOG_DIRECTORY", folder),
+            (
+                "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT",
+                format!("0={limit_mib}M"),
+            ),
+        ]
+        .map(|(name, value)| (name.to_owned(), value)),
+    );
+    let begin = [SHELL, "-c", BEGIN.trim_start(), "sh"].map(str::to_owned);
+    begin.into_iter().chain(command).collect()
+}
+
+/// Whether a daemon within holds the attempt's container.
+pub(super) fn holds(attempt: &Attempt) -> bool {
+    let temporary = beneath::root(&attempt.temporary()).ok().flatten();
+    let folder = temporary.and_then(|all| beneath::folder(&all, FOLDER).ok()?);
+    folder.is_some_and(|folder| folder.exists(SERVES))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+    use std::process::Command;
+
+    /// Has a server for whoever asks, if any.
+    fn control(programs: &Path, servers: &str) {
+        let program = programs.join("nvidia-cuda-mps-control");
+        let script = format!(
+            "#!/bin/sh\n[ \"$1\" = -d ] && exit\nread -r question\ncase \"$question\" in\n\
+             start_server*) [ {servers} ] ;;\nget_server_list) echo {servers} ;;\n\
+             *status\\ {servers}) echo ACTIVE\nesac\n"
+        );
+        // Written by a child. Opened here, the file could be inherited by what another test starts, and a file that is
+        // open for writing cannot be executed.
+        let write = ["-c", r#"printf %s "$0" > "$1" && chmod +x "$1""#, &script];
+        let written = Command::new("sh").args(write).arg(program).status();
+        assert!(written.unwrap().success());
+    }
+
+    #[test]
+    fn a_command_is_run_as_it_is_and_told_of_the_daemon_only_where_that_has_a_server() {
+        let device = serde_json::json!({
+            "id": "GPU-1", "index": 0, "share_milli": 400, "memory_mib": 4_096, "model": "T4",
+            "simulated": false,
+        });
+        let assignment = serde_json::json!({
+            "key": {"run": 17, "attempt": 1, "member": 0}, "epoch": 1, "intent": "run", "grace_ms": 0,
+            "workload": {"name": "train", "command": ["train"]}, "devices": [device],
+            "member_count": 1, "fence": false,
+        });
+        let folder = tempfile::tempdir().unwrap();
+        let attempt = Attempt {
+            assignment: serde_json::from_value(assignment).unwrap(),
+            folder: folder.path().join("attempt"),
+        };
+        let temporary = attempt.temporary().display().to_string();
+        let programs = folder.path().join("programs");
+        fs::create_dir_all(&programs).unwrap();
+        fs::create_dir_all(attempt.temporary()).unwrap();
+        let script = "echo \"$0 $# $2 $CUDA_MPS_PINNED_DEVICE_MEM_LIMIT\"; exit 7";
+        let command = ["sh", "-c", script, "a b", "1", "2 3"].map(str::to_owned);
+        let run = || {
+            let mut environment = BTreeMap::new();
+            let command = begin(&attempt, &temporary, command.to_vec(), &mut environment);
+            let output = Command::new(&command[0])
+                .args(&command[1..])
+                .envs(environment)
+                .env("PATH", format!("{}:/usr/bin:/bin", programs.display()))
+                .output()
+                .unwrap();
+            assert_eq!(output.status.code(), Some(7));
+            assert!(output.stderr.is_empty());
+            (String::from_utf8(output.stdout).unwrap(), holds(&attempt))
+        };
+        let told = |limit: &str| format!("a b 2 2 3 {limit}\n");
+
+        assert_eq!(run(), (told(""), false), "nothing was laid out");
+        fs::create_dir(attempt.temporary().join(FOLDER)).unwrap();
+        assert_eq!(run(), (told(""), false), "there is no such program");
+        control(&programs, "");
+        assert_eq!(run(), (told(""), false), "it cannot start a server");
+        control(&programs, "7");
+        assert_eq!(run(), (told("0=4032M"), true));
+    }
+}

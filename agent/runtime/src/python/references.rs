@@ -1,0 +1,530 @@
+//! Which files of a run's folder its requirements refer to: other lists, wheels, archives and projects.
+//!
+//! An environment is made of their content, so it may only be shared by runs in which that is equal. Paths are read as
+//! pip reads them, beneath the folder of the run and nowhere else.
+
+use agent_host::text;
+use cap_std::fs::Dir;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+
+/// Largest requirements file that makes sense; a model or an archive given by mistake is larger.
+pub(crate) const LIMIT_BYTES: u64 = 1 << 20;
+/// Options whose value is another list; the short ones also without a space.
+const LISTS: [&str; 4] = ["--requirement", "--constraint", "-r", "-c"];
+const EDITABLE: [&str; 2] = ["--editable", "-e"];
+const LINKS: [&str; 2] = ["--find-links", "-f"];
+/// Packages that are one file.
+const ARCHIVES: [&str; 12] = [
+    ".whl",
+    ".zip",
+    ".tar.gz",
+    ".tgz",
+    ".tar",
+    ".tar.bz2",
+    ".tbz",
+    ".tar.xz",
+    ".txz",
+    ".tlz",
+    ".tar.lz",
+    ".tar.lzma",
+];
+/// What tools leave within a project, which is none of its content.
+const LEFT_BY_TOOLS: [&str; 3] = [".git", "__pycache__", ".ipynb_checkpoints"];
+/// How deep within a project files are looked at that may state its dependencies, as `packages/own/pyproject.toml` does.
+const DEPTH_OF_DEPENDENCIES: usize = 3;
+
+/// What requirements refer to in the folder of a run. All paths are relative to it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct References {
+    /// Where the installer has to run: paths of packages are relative to it.
+    pub base: PathBuf,
+    /// Lists, wheels and archives, the first list among them.
+    pub files: BTreeSet<PathBuf>,
+    /// Folders with a project in source.
+    pub projects: BTreeSet<PathBuf>,
+    /// Files and folders of the machine, as written.
+    pub outside: Vec<String>,
+    /// Whether a requirement has a `--hash`.
+    pub has_hashes: bool,
+    /// Options that say where packages come from and which are taken, as written.
+    options: Vec<String>,
+    /// Folders and pages of the run's folder in which packages are looked for.
+    links: Vec<PathBuf>,
+}
+
+/// Which files of a project count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OfProjects {
+    /// All, as far as they are its content.
+    Everything,
+    /// Those that may state what it depends on.
+    Dependencies,
+}
+
+impl References {
+    /// Those of the list `file`, whose text is known.
+    pub(crate) fn of(folder: &Dir, file: &Path, text: &str) -> Self {
+        let mut found = Self::default();
+        let mut packages = Vec::new();
+        found.follow(folder, file, text, &mut packages);
+        // pip takes them from the folder that it is started in: that of the list, or the project's.
+        let beside = file.parent().unwrap_or(Path::new("")).to_owned();
+        let is_there = |base: &Path| {
+            packages.iter().all(|package: &String| {
+                within(base, package).is_none_or(|path| is_package(folder, &path))
+            })
+        };
+        found.base = match !is_there(&beside) && is_there(Path::new("")) {
+            true => PathBuf::new(),
+            false => beside,
+        };
+        for package in packages {
+            let Some(path) = within(&found.base, &package) else {
+                found.outside.push(package);
+                continue;
+            };
+            match folder.metadata(or_dot(&path)) {
+                Ok(about) if about.is_dir() => found.projects.insert(path),
+                Ok(_) => found.files.insert(path),
+                // The installer says so.
+                Err(_) => continue,
+            };
+        }
+        found
+    }
+
+    /// Adds a list, and what it names.
+    fn follow(&mut self, folder: &Dir, file: &Path, text: &str, packages: &mut Vec<String>) {
+        if !self.files.insert(file.to_owned()) {
+            return;
+        }
+        let beside = file.parent().unwrap_or(Path::new(""));
+        for line in lines(text) {
+            self.has_hashes |= line
+                .split_whitespace()
+                .any(|word| word.starts_with("--hash"));
+            if let Some(list) = value(&line, &LISTS) {
+                self.follow_list(folder, beside, list, packages);
+            } else if let Some(links) = value(&line, &LINKS) {
+                self.add_links(folder, beside, links);
+            } else if let Some(project) = value(&line, &EDITABLE) {
+                packages.extend(local(project, true));
+            } else if !line.starts_with('-') {
+                packages.extend(local(&line, false));
+            } else if !line.starts_with("--require-hashes") {
+                self.options.push(line);
+            }
+        }
+    }
+
+    fn follow_list(&mut self, folder: &Dir, beside: &Path, list: &str, packages: &mut Vec<String>) {
+        if list.contains("://") && !list.starts_with("file:") {
+            return;
+        }
+        let Some(path) = within(beside, list) else {
+            return self.outside.push(list.to_owned());
+        };
+        // What cannot be read is the installer's to refuse.
+        let Ok(bytes) = read(folder, &path) else {
+            return;
+        };
+        match text::decode_requirements(&bytes) {
+            Ok(text) => self.follow(folder, &path, &text, packages),
+            Err(_) => {
+                self.files.insert(path);
+            }
+        }
+    }
+
+    /// Adds the packages of a folder in which versions are looked for.
+    fn add_links(&mut self, folder: &Dir, beside: &Path, links: &str) {
+        let is_address = links.contains("://") && !links.starts_with("file:");
+        let Some(path) = within(beside, links).filter(|_| !is_address) else {
+            self.options.push(format!("--find-links {links}"));
+            if !is_address {
+                self.outside.push(links.to_owned());
+            }
+            return;
+        };
+        self.links.push(path.clone());
+        let Ok(entries) = folder.read_dir(or_dot(&path)) else {
+            self.files.insert(path);
+            return;
+        };
+        let names = entries.flatten().map(|entry| entry.file_name());
+        let packages = names.filter(|name| is_archive(&name.to_string_lossy()));
+        self.files.extend(packages.map(|name| path.join(name)));
+    }
+
+    /// Whether packages come from an index that the requirements name, or from none.
+    pub fn names_index(&self) -> bool {
+        let says = |line: &String| {
+            value(line, &["--index-url", "-i", "--pypi-url"]).is_some()
+                || line.starts_with("--no-index")
+        };
+        self.options.iter().any(says)
+    }
+
+    /// A list that names no package, and has all options of the others.
+    pub fn options(&self, folder: &Path) -> String {
+        let links = self.links.iter().map(|links| {
+            let links = folder.join(links);
+            format!("--find-links {}", links.display())
+        });
+        let lines = self.options.iter().cloned().chain(links);
+        lines.map(|line| format!("{line}\n")).collect()
+    }
+
+    /// All files by whose content an environment differs from others.
+    pub fn paths(&self, folder: &Dir, of_projects: OfProjects) -> io::Result<BTreeSet<PathBuf>> {
+        let mut paths = self.files.clone();
+        for project in &self.projects {
+            add_project(folder, project, 1, of_projects, &mut paths)?;
+        }
+        Ok(paths)
+    }
+}
+
+/// What an installer is to read in place of a list that has comments in an unknown encoding: the same without them. None of
+/// a file that it can read itself.
+pub fn readable(folder: &Dir, file: &Path) -> Option<String> {
+    if is_archive(&file.to_string_lossy()) {
+        return None;
+    }
+    let bytes = read(folder, file).ok()?;
+    let is_readable = text::decode(&bytes).is_ok();
+    let without_comments = text::decode_requirements(&bytes).ok();
+    without_comments.filter(|_| !is_readable)
+}
+
+/// One value for equal files at equal places.
+pub fn digest(folder: &Dir, paths: &BTreeSet<PathBuf>) -> [u8; 32] {
+    let mut all = Sha256::new();
+    for path in paths {
+        let mut content = Sha256::new();
+        let file = folder.open(path);
+        let added = file.and_then(|file| add_content(file, &mut content));
+        // One that cannot be read is told apart from an empty one; the installer says why, if it needs it.
+        let is_there = added.is_ok();
+        let name = path.as_os_str().as_encoded_bytes();
+        all.update((name.len() as u64).to_le_bytes());
+        all.update(name);
+        all.update([u8::from(is_there)]);
+        all.update(content.finalize());
+    }
+    all.finalize().into()
+}
+
+fn add_content(mut file: impl Read, hasher: &mut Sha256) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(()),
+            read => hasher.update(&buffer[..read]),
+        }
+    }
+}
+
+fn add_project(
+    folder: &Dir,
+    within: &Path,
+    depth: usize,
+    of_projects: OfProjects,
+    paths: &mut BTreeSet<PathBuf>,
+) -> io::Result<()> {
+    for entry in folder.read_dir(or_dot(within))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = within.join(entry.file_name());
+        let kind = entry.file_type()?;
+        if LEFT_BY_TOOLS.contains(&name.as_str()) || name.ends_with(".egg-info") {
+            continue;
+        }
+        if kind.is_dir() {
+            let is_environment = folder.exists(path.join("pyvenv.cfg"));
+            let is_too_deep =
+                depth == DEPTH_OF_DEPENDENCIES && of_projects == OfProjects::Dependencies;
+            if !is_environment && !is_too_deep {
+                add_project(folder, &path, depth + 1, of_projects, paths)?;
+            }
+        } else if of_projects == OfProjects::Everything || may_state_dependencies(&entry, &name) {
+            paths.insert(path);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a project's dependencies may stand in a file, or be read from it when the project is built.
+fn may_state_dependencies(entry: &cap_std::fs::DirEntry, name: &str) -> bool {
+    let is_small = || {
+        let size = entry.metadata().map(|about| about.len());
+        size.is_ok_and(|size| size <= LIMIT_BYTES)
+    };
+    let kinds = [".toml", ".cfg", ".txt", ".in"];
+    name == "setup.py" || kinds.iter().any(|kind| name.ends_with(kind)) && is_small()
+}
+
+fn read(folder: &Dir, path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let file = folder.open(path)?;
+    file.take(LIMIT_BYTES).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The lines that say something, joined where one goes on in the next, without comments.
+fn lines(text: &str) -> Vec<String> {
+    let joined = text.replace("\\\r\n", "").replace("\\\n", "");
+    let lines = joined.lines().map(|line| {
+        let comment = line
+            .match_indices('#')
+            .find(|(at, _)| *at == 0 || line[..*at].ends_with([' ', '\t']));
+        let line = comment.map_or(line, |(at, _)| &line[..at]);
+        expanded(line.trim())
+    });
+    lines.filter(|line| !line.is_empty()).collect()
+}
+
+/// With the agent's variables in place of `${NAME}`, as the installer reads it.
+fn expanded(line: &str) -> String {
+    let mut parts = line.split("${");
+    let mut expanded = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let value = part
+            .split_once('}')
+            .and_then(|(name, rest)| Some((std::env::var(name).ok()?, rest)));
+        match value {
+            Some((value, rest)) => expanded.extend([value.as_str(), rest]),
+            None => expanded.extend(["${", part]),
+        }
+    }
+    expanded
+}
+
+/// The value of one of these options, if the line is about it.
+fn value<'a>(line: &'a str, options: &[&str]) -> Option<&'a str> {
+    let of_option = |option: &&str| {
+        let rest = line.strip_prefix(option)?;
+        let is_long = option.starts_with("--");
+        let is_end = rest.starts_with([' ', '\t', '=']);
+        (is_end || !is_long).then(|| rest.trim_start_matches([' ', '\t', '=']))
+    };
+    let value = options.iter().find_map(of_option)?;
+    Some(value.trim_matches(['"', '\'']))
+}
+
+/// The path of a package, if it is named by one.
+fn local(requirement: &str, is_editable: bool) -> Option<String> {
+    let written = requirement.split(" --").next()?.trim();
+    let named = written.split_once('@').filter(|(name, _)| {
+        let mut name = name.trim().chars();
+        name.all(|letter| letter.is_alphanumeric() || "-_.[], ".contains(letter))
+    });
+    let place = named.map_or(written, |(_, place)| place.trim());
+    let place = place.split(';').next()?.trim();
+    let before_extras = place
+        .strip_suffix(']')
+        .and_then(|place| place.rsplit_once('['));
+    let place = before_extras.map_or(place, |(place, _)| place);
+    let is_file = place.starts_with("file:");
+    let is_address = place.contains("://") && !is_file;
+    let is_path = place.contains('/') || place.starts_with('.') || is_archive(place);
+    (is_file || is_editable || is_path && !place.contains([' ', '=', '<', '>']))
+        .then(|| place.to_owned())
+        .filter(|_| !is_address)
+}
+
+fn is_archive(name: &str) -> bool {
+    ARCHIVES.iter().any(|end| name.ends_with(end))
+}
+
+fn is_package(folder: &Dir, path: &Path) -> bool {
+    folder.is_file(path)
+        || ["pyproject.toml", "setup.py", "setup.cfg"]
+            .iter()
+            .any(|file| folder.is_file(path.join(file)))
+}
+
+/// A path of the run's folder, from what is written in one of its folders; none if it leads out.
+fn within(base: &Path, written: &str) -> Option<PathBuf> {
+    let written = written.strip_prefix("file:").unwrap_or(written);
+    let written = written.split('#').next()?;
+    let mut path = base.to_owned();
+    for part in Path::new(written).components() {
+        match part {
+            Component::Normal(name) => path.push(name),
+            Component::CurDir => {}
+            Component::ParentDir => path.pop().then_some(())?,
+            Component::RootDir | Component::Prefix(_) => return None,
+        }
+    }
+    Some(path)
+}
+
+/// The run's folder itself has no name within it.
+fn or_dot(path: &Path) -> &Path {
+    match path.as_os_str().is_empty() {
+        true => Path::new("."),
+        false => path,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    struct Place(tempfile::TempDir);
+
+    impl Place {
+        fn with(files: &[(&str, &str)]) -> Self {
+            let place = Self(tempfile::tempdir().unwrap());
+            files
+                .iter()
+                .for_each(|(path, text)| place.write(path, text));
+            place
+        }
+
+        fn write(&self, path: &str, text: &str) {
+            let path = self.0.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+
+        fn folder(&self) -> Dir {
+            Dir::open_ambient_dir(self.0.path(), cap_std::ambient_authority()).unwrap()
+        }
+
+        fn references(&self, file: &str) -> References {
+            let text = fs::read_to_string(self.0.path().join(file)).unwrap();
+            References::of(&self.folder(), Path::new(file), &text)
+        }
+
+        fn digest(&self, of_projects: OfProjects) -> [u8; 32] {
+            let found = self.references("requirements.txt");
+            let paths = found.paths(&self.folder(), of_projects).unwrap();
+            digest(&self.folder(), &paths)
+        }
+    }
+
+    #[test]
+    fn every_way_to_name_a_file_or_a_project_is_followed() {
+        let place = Place::with(&[
+            ("own.whl", ""),
+            ("own-1.tar.gz", ""),
+            ("wheels/a.whl", ""),
+            ("wheels/notes.md", ""),
+            ("more/base.txt", "-r deep.txt\n--constraint=../pins.txt"),
+            ("more/deep.txt", "-r base.txt\nnumpy"),
+            ("pins.txt", "numpy<2"),
+            ("setup.py", ""),
+            ("lib/pyproject.toml", ""),
+        ]);
+        for (line, file) in [
+            ("-r more/base.txt", "more/deep.txt"),
+            ("-rmore/base.txt  # all of them", "pins.txt"),
+            ("--requirement \\\n more/base.txt", "more/base.txt"),
+            ("-c pins.txt", "pins.txt"),
+            ("own.whl", "own.whl"),
+            ("./own.whl --hash=sha256:aa", "own.whl"),
+            ("own @ file:own.whl ; python_version > '3'", "own.whl"),
+            ("own[a] @ ./own-1.tar.gz", "own-1.tar.gz"),
+            ("lib/../own.whl", "own.whl"),
+            ("--find-links wheels", "wheels/a.whl"),
+            ("-f ./wheels/", "wheels/a.whl"),
+        ] {
+            place.write("requirements.txt", line);
+            let found = place.references("requirements.txt");
+            assert!(found.files.contains(Path::new(file)), "{line}: {found:?}");
+            assert!(!found.files.contains(Path::new("wheels/notes.md")));
+            assert!(
+                found.projects.is_empty() && found.outside.is_empty(),
+                "{line}"
+            );
+        }
+        for (line, folder) in [
+            (".", ""),
+            ("-e .", ""),
+            ("--editable=.[plots]", ""),
+            ("-e lib", "lib"),
+            ("./lib[plots]; python_version > '3'", "lib"),
+            ("lib/", "lib"),
+            ("ours @ file:./lib", "lib"),
+        ] {
+            place.write("requirements.txt", line);
+            let found = place.references("requirements.txt").projects;
+            assert_eq!(found, [PathBuf::from(folder)].into(), "{line}");
+        }
+    }
+
+    #[test]
+    fn packages_of_an_index_and_addresses_refer_to_nothing_and_other_folders_are_told() {
+        for line in [
+            "numpy>=1.21; python_version >= \"3.9\"",
+            "-e git+https://code.example/own.git@main#egg=own",
+            "own @ https://packages.example/own-1.0-py3-none-any.whl",
+            "https://packages.example/own.zip",
+            "-r https://code.example/requirements.txt",
+            "--extra-index-url https://packages.example/simple",
+            "--find-links https://packages.example/links",
+            "# ./notes",
+        ] {
+            let place = Place::with(&[("requirements.txt", line)]);
+            let found = place.references("requirements.txt");
+            let (files, projects) = (found.files.len(), found.projects.len());
+            assert_eq!((files, projects, found.outside.len()), (1, 0, 0), "{line}");
+        }
+        for line in [
+            "/srv/own.whl",
+            "own @ file:///srv/own.whl",
+            "-r ../base.txt",
+            "-f /srv/wheels",
+            "-e ../own",
+        ] {
+            let place = Place::with(&[("requirements.txt", line)]);
+            let found = place.references("requirements.txt");
+            assert_eq!(found.outside.len(), 1, "{line}");
+        }
+    }
+
+    #[test]
+    fn paths_are_relative_to_the_list_or_to_the_project_wherever_all_are_found() {
+        let place = Place::with(&[
+            ("requirements/train.txt", "-e .\n./lib"),
+            ("requirements/own.txt", "./own.whl"),
+            ("requirements/own.whl", ""),
+            ("pyproject.toml", ""),
+            ("lib/setup.py", ""),
+        ]);
+        let base = |file| place.references(file).base;
+        assert_eq!(base("requirements/train.txt"), Path::new(""));
+        assert_eq!(base("requirements/own.txt"), Path::new("requirements"));
+    }
+
+    #[test]
+    fn the_digest_follows_the_content_of_all_that_is_referred_to() {
+        let place = Place::with(&[
+            ("requirements.txt", "-r base.txt\n-e .\n"),
+            ("base.txt", "numpy"),
+            ("pyproject.toml", ""),
+            ("ours/model.py", "1"),
+        ]);
+        let digests =
+            || [OfProjects::Dependencies, OfProjects::Everything].map(|of| place.digest(of));
+        let first = digests();
+        place.write("ours.egg-info/requires.txt", "left by an installer");
+        assert_eq!(digests(), first);
+        place.write("ours/model.py", "2");
+        let second = digests();
+        assert_eq!(second[0], first[0], "code states no dependencies");
+        assert_ne!(second[1], first[1]);
+        for (changed, text) in [("base.txt", "numpy<2"), ("pyproject.toml", "[project]")] {
+            let before = digests();
+            place.write(changed, text);
+            let after = digests();
+            assert!(before[0] != after[0] && before[1] != after[1], "{changed}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! What a run wants installed: its requirements file with all that it refers to, read beneath its package and nowhere
+//! else, and what its command needs beside them. The same for an environment on the node and for one in an image.
+
+use super::references::{LIMIT_BYTES, References};
+use crate::attempt::{Attempt, LaunchFailure, storage_failure};
+use agent_host::text;
+use cap_std::fs::Dir;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// File name under which installers get the constraints.
+pub const CONSTRAINTS: &str = "constraints.txt";
+/// The module that runs notebooks, and what it needs in the environment.
+const NOTEBOOK_MODULE: &str = "engineersofai_platform.notebook";
+const NOTEBOOK_PACKAGES: &[&str] = &["nbclient", "ipykernel"];
+
+/// What is to be installed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Requirements {
+    /// Where the file lies, if there is one: paths in it are relative to it.
+    pub file: Option<PathBuf>,
+    /// Its text.
+    pub text: String,
+    /// What the file refers to in the package.
+    pub references: References,
+    /// Packages that the command needs.
+    pub extras: &'static [&'static str],
+    /// `name==version` of the packages of the run that this one repeats.
+    pub constraints: Vec<String>,
+}
+
+impl Requirements {
+    /// None when nothing is to be installed.
+    pub fn of(attempt: &Attempt) -> Result<Option<Self>, LaunchFailure> {
+        let asked = attempt.assignment.workload.requirements_path.as_str();
+        let declared = declared(&attempt.folder);
+        let (file, text) = match asked {
+            "" if declared.exists() => {
+                let text = std::fs::read_to_string(&declared)
+                    .map_err(|error| storage_failure(&declared, &error))?;
+                (Some(declared), text)
+            }
+            "" => (None, String::new()),
+            _ => (
+                Some(attempt.work().join(asked)),
+                read(&folder(attempt)?, asked)?,
+            ),
+        };
+        let extras = extra_packages(&attempt.assignment.workload.command);
+        if file.is_none() && extras.is_empty() {
+            return Ok(None);
+        }
+        let references = match &file {
+            Some(_) => References::of(&folder(attempt)?, Path::new(asked), &text),
+            None => References::default(),
+        };
+        // Hashed requirements pin every package already, and pip rejects constraints without hashes next to them.
+        let constraints = match references.has_hashes {
+            true => Vec::new(),
+            false => attempt.assignment.workload.launch.constraints.clone(),
+        };
+        Ok(Some(Self {
+            file,
+            text,
+            references,
+            extras,
+            constraints,
+        }))
+    }
+
+    /// The requirements of the run that this one repeats, whose environment may still be cached. None without constraints.
+    pub fn unconstrained(&self) -> Option<Self> {
+        (!self.constraints.is_empty()).then(|| Self {
+            constraints: Vec::new(),
+            ..self.clone()
+        })
+    }
+}
+
+/// Where requirements may lie that are no file of the package, in the folder of an attempt: `platform run --dev` works in
+/// the user's own folder, and adds nothing to it.
+pub fn declared(attempt: &Path) -> PathBuf {
+    attempt.join("declared.txt")
+}
+
+/// The folder of the run's package, beneath which all is read.
+pub fn folder(attempt: &Attempt) -> Result<Dir, LaunchFailure> {
+    let work = attempt.work();
+    Dir::open_ambient_dir(&work, cap_std::ambient_authority())
+        .map_err(|error| storage_failure(&work, &error))
+}
+
+/// What a command needs beside the requirements.
+fn extra_packages(command: &[String]) -> &'static [&'static str] {
+    let runs_notebook = command
+        .windows(2)
+        .any(|pair| pair[0] == "-m" && pair[1] == NOTEBOOK_MODULE);
+    if runs_notebook {
+        NOTEBOOK_PACKAGES
+    } else {
+        &[]
+    }
+}
+
+fn read(folder: &Dir, asked: &str) -> Result<String, LaunchFailure> {
+    let refused = |why: &str| LaunchFailure::user(format!("requirements file {asked:?} {why}"));
+    let file = folder
+        .open(asked)
+        .map_err(|error| refused(&format!("cannot be read in the package: {error}")))?;
+    let mut bytes = Vec::new();
+    file.take(LIMIT_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| refused(&format!("cannot be read: {error}")))?;
+    if bytes.len() as u64 > LIMIT_BYTES {
+        return Err(refused(&format!(
+            "is larger than {LIMIT_BYTES} bytes; is it a list of packages?"
+        )));
+    }
+    text::decode_requirements(&bytes)
+        .map_err(|error| refused(&format!("cannot be read: {error}; save it as UTF-8")))
+}

@@ -1,0 +1,202 @@
+//! Writes down how the agent's containers end, while no agent may be there to see it.
+//!
+//! A container engine that stops tells its containers to end. A program that saves its work then may exit with 0, half
+//! done, and the engine's own record of the container looks like a success. Only its events tell the difference, and it
+//! forgets them when it ends. An upgrade restarts agent and engine, but not the launcher.
+
+use agent_core::Key;
+use agent_host::disk::replace;
+use agent_runtime::attempt::container::{Record, labelled_key};
+use agent_runtime::attempt::exit::{WITNESSED, Witnessed, ends, witnessed};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
+use serde::Deserialize;
+use std::collections::HashMap;
+use std::fs;
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+/// All events that the engine still remembers, then each new one, as one line of JSON each. HTTP 1.0 has no chunks.
+const REQUEST: &[u8] = b"GET /events?since=1&filters=\
+    %7B%22type%22%3A%5B%22container%22%5D%2C%22event%22%3A%5B%22kill%22%2C%22die%22%5D%7D HTTP/1.0\r\n\
+    Host: docker\r\n\r\n";
+/// An event carries all labels of its image. A line that is longer is no event.
+const LONGEST_EVENT_BYTES: usize = 1 << 20;
+
+/// An event, as far as it counts here.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Event {
+    action: String,
+    actor: Actor,
+}
+
+#[derive(Debug, Deserialize)]
+struct Actor {
+    #[serde(rename = "ID")]
+    container: String,
+    #[serde(rename = "Attributes", default)]
+    attributes: HashMap<String, String>,
+}
+
+impl Event {
+    fn says(&self) -> Option<Witnessed> {
+        let signal = self.actor.attributes.get("signal").map(String::as_str);
+        match self.action.as_str() {
+            "die" => Some(Witnessed::Ended),
+            "kill" if signal.is_none_or(ends) => Some(Witnessed::Stopped),
+            _ => None,
+        }
+    }
+
+    /// The attempt whose container it is about, if it is one of these.
+    fn attempt(&self, attempts: &Path) -> Option<PathBuf> {
+        let key = labelled_key(&self.actor.attributes)?;
+        let folder = attempts.join(key.to_string());
+        let container = Record::container_of(&folder)?;
+        (container == self.actor.container).then_some(folder)
+    }
+}
+
+/// The engine's events, as they come.
+pub(super) struct EngineEvents {
+    pub(super) stream: UnixStream,
+    input: Vec<u8>,
+}
+
+impl EngineEvents {
+    /// Never waits for the engine.
+    pub(super) fn ask(engine: &Path) -> io::Result<Self> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        connect(&socket, &SocketAddrUnix::new(engine)?)?;
+        let mut stream = UnixStream::from(socket);
+        stream.write_all(REQUEST)?;
+        Ok(Self {
+            stream,
+            input: Vec::new(),
+        })
+    }
+
+    /// Takes what has come. False once nothing more will.
+    pub(super) fn hear(&mut self, attempts: &Path) -> bool {
+        let mut chunk = [0; 64 << 10];
+        let is_open = loop {
+            match self.stream.read(&mut chunk) {
+                Ok(0) => break false,
+                Ok(read) => self.input.extend_from_slice(&chunk[..read]),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => break error.kind() == io::ErrorKind::WouldBlock,
+            }
+            self.take_lines(attempts);
+            if self.input.len() > LONGEST_EVENT_BYTES {
+                break false;
+            }
+        };
+        if !is_open {
+            note_left(attempts);
+        }
+        is_open
+    }
+
+    fn take_lines(&mut self, attempts: &Path) {
+        let Some(end) = self.input.iter().rposition(|byte| *byte == b'\n') else {
+            return;
+        };
+        let rest = self.input.split_off(end + 1);
+        let lines = std::mem::replace(&mut self.input, rest);
+        // The answer's own head is no JSON.
+        let events = lines.split(|byte| *byte == b'\n');
+        let events = events.filter_map(|line| serde_json::from_slice::<Event>(line).ok());
+        for event in events {
+            if let (Some(seen), Some(attempt)) = (event.says(), event.attempt(attempts)) {
+                note(&attempt, seen);
+            }
+        }
+    }
+}
+
+/// The first that is said of its end counts: who was told to end has not ended by itself.
+fn note(attempt: &Path, seen: Witnessed) {
+    if matches!(witnessed(attempt), None | Some(Witnessed::LeftRunning))
+        && let Ok(seen) = serde_json::to_vec(&seen)
+        && let Err(error) = replace(attempt, WITNESSED, &seen)
+    {
+        let _ = writeln!(
+            io::stderr(),
+            "launcher: how the container of {} ended is not written down: {error}",
+            attempt.display()
+        );
+    }
+}
+
+/// Containers whose engine stops in order have been told to end by now.
+fn note_left(attempts: &Path) {
+    for attempt in with_containers(attempts) {
+        note(&attempt, Witnessed::LeftRunning);
+    }
+}
+
+/// Folders of the attempts whose container was to be started.
+pub(super) fn with_containers(attempts: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(attempts).into_iter().flatten().flatten();
+    let names_one = |name: &str| name.parse::<Key>().is_ok();
+    entries
+        .filter(move |entry| entry.file_name().to_str().is_some_and(names_one))
+        .map(|entry| entry.path())
+        .filter(|attempt| Record::container_of(attempt).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONTAINER: &str = "0f0f";
+
+    fn event(action: &str, signal: &str, container: &str) -> String {
+        let attributes = serde_json::json!({
+            "signal": signal, "platform.run": "run-17", "platform.attempt": "1", "platform.member": "0",
+        });
+        let event = serde_json::json!({
+            "Type": "container", "Action": action, "Actor": {"ID": container, "Attributes": attributes},
+        });
+        format!("{event}\n")
+    }
+
+    /// What is written down after an engine has said this and gone away.
+    fn after(said: &[String]) -> Option<Witnessed> {
+        let attempts = tempfile::tempdir().unwrap();
+        let attempt = attempts.path().join("run-17-1-0");
+        fs::create_dir(&attempt).unwrap();
+        Record::now(CONTAINER).write(&attempt).unwrap();
+        let (stream, mut engine) = UnixStream::pair().unwrap();
+        let mut events = EngineEvents {
+            stream,
+            input: Vec::new(),
+        };
+        engine
+            .write_all(b"HTTP/1.0 200 OK\r\nServer: Docker\r\n\r\n")
+            .unwrap();
+        engine.write_all(said.concat().as_bytes()).unwrap();
+        drop(engine);
+        assert!(!events.hear(attempts.path()));
+        witnessed(&attempt)
+    }
+
+    #[test]
+    fn a_container_that_is_told_to_end_is_known_from_one_that_ends_by_itself_or_is_left_alone() {
+        let told = |signal| event("kill", signal, CONTAINER);
+        let died = || event("die", "", CONTAINER);
+        let table = [
+            (vec![told("15"), died()], Witnessed::Stopped),
+            (vec![told("9"), died()], Witnessed::Stopped),
+            (vec![died()], Witnessed::Ended),
+            (vec![told("10"), died()], Witnessed::Ended),
+            (vec![], Witnessed::LeftRunning),
+            (vec![event("kill", "15", "another")], Witnessed::LeftRunning),
+        ];
+        for (said, expected) in table {
+            assert_eq!(after(&said), Some(expected), "{said:?}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Who may ask the launcher for something: the agent of its folder, and no run, though all are the same user's.
+
+use rustix::net::sockopt::socket_peercred;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+/// What the agent holds locked in its own folder, for as long as it lives.
+pub(crate) const AGENTS_LOCK: &str = "agent.lock";
+
+/// Where that is for the launcher with this socket, `AGENT/launcher/launcher.sock`.
+pub(super) fn agents_lock(socket: &Path) -> PathBuf {
+    let agent = socket.parent().and_then(Path::parent);
+    agent.unwrap_or(Path::new("/")).join(AGENTS_LOCK)
+}
+
+/// Whether whoever connects holds this lock. Where there is no such file, no agent of this version has been here, and
+/// nobody is turned away.
+pub(super) fn is_agent(stream: &UnixStream, lock: &Path) -> bool {
+    let (Ok(lock), Ok(locks)) = (fs::metadata(lock), fs::read_to_string("/proc/locks")) else {
+        return true;
+    };
+    let peer = socket_peercred(stream);
+    peer.is_ok_and(|peer| is_held(&locks, lock.ino(), peer.pid.as_raw_nonzero().get()))
+}
+
+/// Whether a process has an exclusive `flock` on the file with this number: `1: FLOCK  ADVISORY  WRITE 712 fe:00:4711 0 EOF`.
+/// The device's number is no help, for some file systems show programs another.
+fn is_held(locks: &str, file: u64, process: i32) -> bool {
+    locks.lines().any(|line| {
+        let mut words = line.split_whitespace().skip(1);
+        let is_whole = words.next() == Some("FLOCK") && words.nth(1) == Some("WRITE");
+        let holder = words.next().and_then(|word| word.parse::<i32>().ok());
+        let held = words.next().and_then(|word| word.rsplit(':').next());
+        is_whole
+            && holder == Some(process)
+            && held.and_then(|number| number.parse().ok()) == Some(file)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use agent_host::file_lock::FileLock;
+
+    #[test]
+    fn whoever_holds_the_lock_is_the_agent_and_nobody_else() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(AGENTS_LOCK);
+        let (stream, _other) = UnixStream::pair().unwrap();
+        assert!(is_agent(&stream, &path), "there has been no agent");
+        let file = fs::File::create(&path).unwrap();
+        assert!(!is_agent(&stream, &path));
+        let lock = FileLock::try_exclusive(&file).unwrap().unwrap();
+        assert!(is_agent(&stream, &path));
+        drop(lock);
+        assert!(!is_agent(&stream, &path));
+    }
+
+    #[test]
+    fn a_lock_of_another_file_process_or_kind_does_not_count() {
+        let locks = "1: FLOCK  ADVISORY  WRITE 712 fe:00:4711 0 EOF\n\
+                     1: -> FLOCK  ADVISORY  WRITE 713 fe:00:4711 0 EOF\n\
+                     2: POSIX  ADVISORY  WRITE 714 fe:00:4711 0 EOF\n\
+                     3: FLOCK  ADVISORY  READ 715 fe:00:4711 0 EOF\n";
+        assert!(is_held(locks, 4711, 712));
+        for (file, process) in [(4712, 712), (4711, 713), (4711, 714), (4711, 715)] {
+            assert!(!is_held(locks, file, process), "{file} {process}");
+        }
+    }
+}

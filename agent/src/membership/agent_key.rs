@@ -1,0 +1,97 @@
+//! What tells this agent from every other: a random key in its data folder.
+//!
+//! A node's name belongs to the agent that joined with it, and several agents may hold the same token. The key stays
+//! when the agent is restarted or upgraded, when its machine reboots, and when the node joins again.
+
+use agent_host::crash_points::around;
+use sha2::{Digest as _, Sha256};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+const FILE: &str = "agent.key";
+/// In hexadecimal digits.
+const LENGTH: usize = 64;
+
+/// The key in this folder, made where there is none.
+///
+/// # Errors
+///
+/// The folder cannot be written, or the file holds something else: a new key would shut the node out.
+pub(crate) fn load(folder: &Path) -> io::Result<String> {
+    let key = read_or_draw(folder)?;
+    keep(folder, &key)?;
+    Ok(key)
+}
+
+/// The key in this folder, or one that [`keep`] is to write there.
+pub(crate) fn read_or_draw(folder: &Path) -> io::Result<String> {
+    let path = folder.join(FILE);
+    let text = match fs::read_to_string(&path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let mut random = [0; LENGTH / 2];
+            getrandom::fill(&mut random).map_err(io::Error::other)?;
+            return Ok(hex::encode(random));
+        }
+        Err(error) => return Err(error),
+    };
+    let text = text.trim();
+    if text.len() != LENGTH || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        let why = format!(
+            "{} holds no key of an agent; remove it, and let the new one in with: platform nodes give-up NODE",
+            path.display()
+        );
+        return Err(io::Error::new(ErrorKind::InvalidData, why));
+    }
+    Ok(text.to_owned())
+}
+
+/// The key of an agent that has its coordinator in its own process: it follows from their common token, so that the node
+/// stays what it is when only the agent's folder is removed.
+pub(crate) fn of_token(token: &str) -> String {
+    hex::encode(Sha256::digest(format!("the agent of {token}")))
+}
+
+/// Writes down the key of a folder that has none.
+pub(crate) fn keep(folder: &Path, key: &str) -> io::Result<()> {
+    if folder.join(FILE).exists() {
+        return Ok(());
+    }
+    let _place = around("persist", FILE);
+    fs::create_dir_all(folder)?;
+    let beside = folder.join("agent.key.new");
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&beside)?;
+    file.write_all(key.as_bytes())?;
+    // On the disk before any coordinator hears of it: a power cut must not take it back.
+    file.sync_all()?;
+    fs::rename(&beside, folder.join(FILE))?;
+    File::open(folder)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_keeps_its_key_and_each_has_another() {
+        let [one, two] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let key = load(one.path()).unwrap();
+        assert_eq!(load(one.path()).unwrap(), key);
+        assert_ne!(load(two.path()).unwrap(), key);
+    }
+
+    #[test]
+    fn a_damaged_key_is_said_and_not_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(FILE), "").unwrap();
+        let error = load(folder.path()).unwrap_err();
+        assert!(error.to_string().contains("holds no key"), "{error}");
+    }
+}

@@ -1,0 +1,188 @@
+//! Outputs that stay on the node for three days: `outputs/run-17-1-0/` in the agent's folder has the files below `work/`,
+//! and their manifest.
+
+use super::file::{self, Output};
+use super::upload::Uploader;
+use crate::session::transfer::{Transfer, TransferError};
+use agent_core::Key;
+use agent_host::disk::replace;
+use agent_host::tree::{self, blocking};
+use agent_host::{beneath, clock};
+use agent_runtime::attempt::Attempt;
+use platform_spec::outputs::{OutputReport, OutputStatus};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+use tokio_util::task::AbortOnDropHandle;
+
+const FOLDER: &str = "outputs";
+const FILES: &str = "work";
+const MANIFEST: &str = "manifest.json";
+const RETENTION: Duration = Duration::from_secs(3 * 24 * 3600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
+
+#[derive(Serialize, Deserialize)]
+struct Manifest {
+    files: Vec<Output>,
+    report: OutputReport,
+}
+
+/// When files that are held now are deleted.
+pub(super) fn expiry_us() -> u64 {
+    clock::now().wall_us + RETENTION.as_micros() as u64
+}
+
+/// Takes the working directory out of the attempt's folder, and deletes all in it but the held files. Safe to repeat.
+pub(super) fn hold(attempt: &Attempt, files: Vec<Output>, report: OutputReport) -> io::Result<()> {
+    let Some(work) = attempt.open_work()? else {
+        return Ok(());
+    };
+    // First, because it frees space on a disk that the run may have filled.
+    let held: BTreeSet<&Path> = files
+        .iter()
+        .filter(|file| file.is_held())
+        .map(|file| Path::new(&file.path))
+        .collect();
+    tree::walk(&work, Path::new(""), |path, about| {
+        if !about.is_dir() && !held.contains(path) {
+            let _ = work.remove_file(path);
+        }
+        about.is_dir() && !held.contains(path)
+    });
+    let folder = attempt
+        .agent_folder()
+        .join(FOLDER)
+        .join(attempt.key().to_string());
+    // A cluster that was restored from a backup can use a run's number again.
+    beneath::remove_folder(&folder)?;
+    fs::create_dir_all(&folder)?;
+    replace(
+        &folder,
+        MANIFEST,
+        &serde_json::to_vec(&Manifest { files, report })?,
+    )?;
+    fs::rename(attempt.work(), folder.join(FILES))
+}
+
+/// Uploads held outputs on request, and deletes those that have expired.
+#[derive(Debug)]
+pub(crate) struct HeldOutputs {
+    folder: PathBuf,
+    transfer: Transfer,
+    uploads: BTreeMap<Key, AbortOnDropHandle<()>>,
+    _sweeper: AbortOnDropHandle<()>,
+}
+
+impl HeldOutputs {
+    pub(crate) fn start(agent: &Path, transfer: Transfer) -> Self {
+        let folder = agent.join(FOLDER);
+        let swept = folder.clone();
+        let sweeper = tokio::spawn(async move {
+            loop {
+                let folder = swept.clone();
+                let _ =
+                    tokio::task::spawn_blocking(move || sweep(&folder, SystemTime::now())).await;
+                tokio::time::sleep(SWEEP_INTERVAL).await;
+            }
+        });
+        Self {
+            folder,
+            transfer,
+            uploads: BTreeMap::new(),
+            _sweeper: AbortOnDropHandle::new(sweeper),
+        }
+    }
+
+    /// Starts the upload unless it is in flight. The client repeats its request, which retries a failed one.
+    pub(crate) fn upload(&mut self, key: Key, epoch: u64) {
+        self.uploads.retain(|_, upload| !upload.is_finished());
+        let (folder, transfer) = (self.folder.join(key.to_string()), self.transfer.clone());
+        self.uploads.entry(key).or_insert_with(|| {
+            AbortOnDropHandle::new(tokio::spawn(async move {
+                if let Err(error) = upload(
+                    folder,
+                    &Uploader {
+                        transfer: &transfer,
+                        key,
+                        epoch,
+                    },
+                )
+                .await
+                {
+                    tracing::warn!(run = %key, %error, "cannot upload held outputs");
+                }
+            }))
+        });
+    }
+}
+
+async fn upload(folder: PathBuf, uploader: &Uploader<'_>) -> Result<(), TransferError> {
+    let manifest = tokio::fs::read(folder.join(MANIFEST)).await.ok();
+    let manifest = manifest.and_then(|bytes| serde_json::from_slice::<Manifest>(&bytes).ok());
+    let Some((Manifest { files, mut report }, work)) =
+        manifest.zip(beneath::root(&folder.join(FILES))?)
+    else {
+        let Key {
+            attempt, member, ..
+        } = uploader.key;
+        let error = Some("the node no longer has them".to_owned());
+        return uploader
+            .report(&OutputReport {
+                attempt,
+                member,
+                error,
+                ..OutputReport::default()
+            })
+            .await;
+    };
+    let (mut requested, mut files): (Vec<_>, Vec<_>) = files
+        .into_iter()
+        .partition(|file| file.status == OutputStatus::OverLimit);
+    for file in &mut requested {
+        file.status = OutputStatus::Stored;
+    }
+    uploader.upload(&Arc::new(work), &mut requested).await?;
+    files.extend(requested);
+    report.groups = file::groups(&files);
+    report
+        .held_until_us
+        .take_if(|_| !files.iter().any(Output::is_held));
+    uploader.report(&report).await?;
+    if report.held_until_us.is_none() {
+        blocking(move || beneath::remove_folder(&folder)).await?;
+    }
+    Ok(())
+}
+
+fn sweep(folder: &Path, now: SystemTime) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let held_at = entry.metadata().and_then(|about| about.modified());
+        if held_at.is_ok_and(|at| at + RETENTION < now)
+            && let Err(error) = beneath::remove_folder(&entry.path())
+        {
+            tracing::warn!(folder = %entry.path().display(), %error, "cannot delete expired outputs");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_outputs_are_deleted_after_three_days() {
+        let folder = tempfile::tempdir().unwrap();
+        let held = folder.path().join("run-1-1-0/work");
+        fs::create_dir_all(&held).unwrap();
+        for (hours, exists) in [(71, true), (73, false)] {
+            sweep(
+                folder.path(),
+                SystemTime::now() + Duration::from_secs(hours * 3600),
+            );
+            assert_eq!(held.exists(), exists);
+        }
+    }
+}

@@ -1,0 +1,485 @@
+//! What a run without a container finds as its user's own on this node, and what it may open beside that.
+//!
+//! To the machine all such runs are the agent's user. To the platform they have users of their own: each of them has a home
+//! here, which stays from run to run, and a token with which programs ask the platform for what their user may. Of the
+//! agent's user's home they see programs alone, unless it is their own, as with `platform up` on a laptop: then it is the
+//! run's home, or where only Landlock keeps the platform's files closed, links in the run's home lead to all that is in it.
+
+use super::environments::{Held, bytecode};
+use crate::config::AgentConfig;
+use crate::sandbox::{Access, FileRules, Means};
+use agent_runtime::api::{self, Coordinators as _};
+use agent_runtime::attempt::{Attempt, LaunchFailure, secrets};
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::sync::Arc;
+use std::{fs, io};
+
+/// Beneath the agent's folder: a home for each user, by tenant.
+const HOMES: &str = "homes";
+/// Certificates of the authorities that MLflow's clients believe, beside `client.json`.
+const AUTHORITY: &str = "authority.pem";
+/// What the settings of MLflow's clients begin with.
+const MLFLOW: &str = "MLFLOW_TRACKING_";
+/// `PLATFORM_HOME` of whoever has not chosen another, in their home.
+const USUAL_PLATFORM: &str = ".engineersofai-platform";
+/// The tenant of whoever runs `platform up`.
+const OWNERS_TENANT: &str = "default";
+/// A folder of programs belongs to what is around it where that has one of these.
+const BESIDE_PROGRAMS: [&str; 2] = ["lib", "libexec"];
+
+/// The account of the machine in which runs live.
+#[derive(Debug)]
+pub struct Account {
+    config: Arc<AgentConfig>,
+    /// Of the agent's user, where closing it closes nobody else's files.
+    home: Option<PathBuf>,
+    /// By what runs are kept to their rules; absent: the node's settings have none.
+    means: Option<Means>,
+    /// What in that home others need to run programs.
+    programs: Vec<PathBuf>,
+    /// Its user's own runs have that very home. Under Landlock alone they could make nothing new directly in it.
+    shares_home: bool,
+    /// Programs can make no files in the machine's folder for temporary ones: see [`crate::sandbox`].
+    lacks_temporary: bool,
+}
+
+impl Account {
+    /// Of this process, for an agent with these settings, whose folder is absolute and free of links.
+    pub fn of(config: Arc<AgentConfig>) -> Self {
+        let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
+        let home = home.filter(|home| is_private(home));
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let programs = home.as_deref().map(|home| programs(home, &path));
+        let means = config.confined.then(Means::here);
+        if let Some(lacks) = means.and_then(Means::lacks) {
+            tracing::warn!(
+                "runs without an image {lacks}: `platform agent doctor` says what to do"
+            );
+        }
+        if means.is_some() {
+            load_unified_memory();
+        }
+        let is_temporary = config.data_folder.starts_with(std::env::temp_dir());
+        Self {
+            shares_home: means.is_none_or(|means| means.mounts || !means.landlock),
+            lacks_temporary: is_temporary && means.is_some_and(|means| !means.mounts),
+            programs: programs.unwrap_or_default(),
+            home,
+            means,
+            config,
+        }
+    }
+
+    /// The node's Python.
+    pub(super) fn python(&self) -> &Path {
+        &self.config.python
+    }
+
+    /// Comma-separated URLs of the coordinators.
+    pub(super) fn coordinators(&self) -> String {
+        self.config.urls()
+    }
+
+    /// Whether the machine's user and the run's are one person.
+    fn is_owners(&self, attempt: &Attempt) -> bool {
+        let workload = &attempt.assignment.workload;
+        workload.tenant == OWNERS_TENANT && self.config.owner.as_ref() == Some(&workload.user)
+    }
+
+    fn home_of(&self, attempt: &Attempt) -> PathBuf {
+        if self.shares_home
+            && self.is_owners(attempt)
+            && let Some(own) = &self.home
+        {
+            return own.clone();
+        }
+        let workload = &attempt.assignment.workload;
+        let homes = self.config.data_folder.join(HOMES);
+        homes
+            .join(name(&workload.tenant))
+            .join(name(&workload.user))
+    }
+
+    /// Makes the home and writes down how the platform is asked. Safe to repeat.
+    pub(super) fn lay_out(&self, attempt: &Attempt) -> Result<(), LaunchFailure> {
+        let failed = |error| LaunchFailure::node(format!("its home cannot be made: {error}"));
+        let home = self.home_of(attempt);
+        fs::create_dir_all(&home).map_err(failed)?;
+        if self.is_owners(attempt)
+            && let Some(own) = &self.home
+            && *own != home
+            && let Err(error) = self.link(own, &home)
+        {
+            tracing::warn!(%error, "a run does not find all that is in its user's home");
+        }
+        if self.lacks_temporary {
+            fs::create_dir_all(attempt.temporary()).map_err(failed)?;
+        }
+        self.introduce(attempt).map_err(failed)
+    }
+
+    /// Has `home` lead to what is in `own`, except to the platform's files.
+    fn link(&self, own: &Path, home: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(home)? {
+            let path = entry?.path();
+            let leads_to = fs::read_link(&path);
+            if leads_to.is_ok_and(|to| to.starts_with(own) && to.symlink_metadata().is_err()) {
+                fs::remove_file(path)?;
+            }
+        }
+        let closed: Vec<PathBuf> = self
+            .closed()
+            .filter_map(|one| one.canonicalize().ok())
+            .collect();
+        for entry in fs::read_dir(own)? {
+            let path = entry?.path();
+            if path.canonicalize().is_ok_and(|path| closed.contains(&path)) {
+                continue;
+            }
+            match symlink(&path, home.join(path.file_name().unwrap_or_default())) {
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the run's token, and for MLflow's clients whom to believe.
+    fn introduce(&self, attempt: &Attempt) -> io::Result<()> {
+        let token = &attempt.assignment.workload.token;
+        api::introduce(&*self.config, &attempt.folder, token, None)?;
+        match self.config.authority().filter(|_| !token.is_empty()) {
+            Some(authority) => {
+                let path = attempt.folder.join(api::HOME).join(AUTHORITY);
+                fs::write(path, with_authorities_of_machine(&authority))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// By which MLflow's clients ask the platform. A run that names a server of its own gets none of them, or that server
+    /// would be sent the token.
+    fn of_mlflow(&self, attempt: &Attempt) -> BTreeMap<String, String> {
+        let workload = &attempt.assignment.workload;
+        let mut own = workload.environment.keys();
+        if workload.token.is_empty() || own.any(|name| name.starts_with(MLFLOW)) {
+            return BTreeMap::new();
+        }
+        let (urls, authority) = (self.config.urls(), self.config.authority());
+        let authority = authority.map(|_| {
+            attempt
+                .folder
+                .join(api::HOME)
+                .join(AUTHORITY)
+                .display()
+                .to_string()
+        });
+        // They know one address. Whichever coordinator has it asks the leader.
+        let url = urls.split(',').next().unwrap_or_default().to_owned();
+        let mut variables = BTreeMap::from([
+            (format!("{MLFLOW}URI"), url),
+            (format!("{MLFLOW}TOKEN"), workload.token.clone()),
+        ]);
+        if let Some(authority) = authority {
+            variables.insert(format!("{MLFLOW}SERVER_CERT_PATH"), authority);
+        }
+        variables
+    }
+
+    /// The variables that say so. A run may set others.
+    pub(super) fn variables(&self, attempt: &Attempt) -> BTreeMap<String, String> {
+        let mut variables = self.of_mlflow(attempt);
+        let mut set = |name: &str, path: PathBuf| {
+            variables.insert(name.to_owned(), path.display().to_string());
+        };
+        set("HOME", self.home_of(attempt));
+        set("PLATFORM_HOME", attempt.folder.join(api::HOME));
+        // It writes its own path into the programs that it makes, and those are the user's outside of runs, too.
+        let pyenv = self.home.as_ref().map(|home| home.join(".pyenv"));
+        if let Some(pyenv) = pyenv.filter(|pyenv| pyenv.is_dir()) {
+            set("PYENV_ROOT", pyenv);
+        }
+        if self.lacks_temporary {
+            set("TMPDIR", attempt.temporary());
+        }
+        // Packages of `pip install --user` are a part of the node's Python.
+        let packages = self.home.as_ref().map(|home| home.join(".local"));
+        if let Some(packages) = packages.filter(|packages| packages.join("lib").is_dir())
+            && !self.is_owners(attempt)
+        {
+            set("PYTHONUSERBASE", packages);
+        }
+        variables
+    }
+
+    /// Where tokens lie, and what is other people's.
+    fn closed(&self) -> impl Iterator<Item = PathBuf> {
+        let usual = self.home.as_ref().map(|home| home.join(USUAL_PLATFORM));
+        let private = self.config.binds.private.iter().cloned();
+        private.chain(usual)
+    }
+
+    /// To what those are held who install packages for a run; absent: they may do what the agent may, as for runs of the
+    /// machine's own user. `variables` are what the run has of the agent's.
+    pub(super) fn installer(
+        &self,
+        attempt: &Attempt,
+        variables: &BTreeMap<String, String>,
+    ) -> Option<Held> {
+        let means = self.means.filter(|_| !self.is_owners(attempt))?;
+        let mut variables = variables.clone();
+        variables.extend(self.variables(attempt));
+        Some(Held::new(self.files(attempt)?, means, variables))
+    }
+
+    /// What a run may open; absent: the node's settings let it open all that the agent's user may.
+    pub(super) fn files(&self, attempt: &Attempt) -> Option<FileRules> {
+        if !self.config.confined {
+            return None;
+        }
+        let folder = &self.config.data_folder;
+        let mut rules = FileRules::default();
+        if let Some(home) = &self.home
+            && !self.is_owners(attempt)
+        {
+            rules.set(home, Access::Closed);
+            for programs in &self.programs {
+                rules.set(programs, Access::ReadOnly);
+            }
+            for shown in &self.config.binds.shown {
+                let access = match shown.is_writable {
+                    true => Access::Open,
+                    false => Access::ReadOnly,
+                };
+                rules.set(&shown.folder, access);
+            }
+        }
+        let secrets = secrets::of_all(&attempt.folder);
+        for closed in self.closed().chain([folder.clone(), secrets]) {
+            rules.set(&closed, Access::Closed);
+        }
+        for shared in ["sdk", "environments"] {
+            rules.set(&folder.join(shared), Access::ReadOnly);
+        }
+        let workload = &attempt.assignment.workload;
+        let bytecode = bytecode::cache(
+            &folder.join("environments"),
+            workload,
+            !self.is_owners(attempt),
+        );
+        if bytecode.is_dir() {
+            rules.set(&bytecode, Access::Open);
+        }
+        rules.set(&self.config.launcher, Access::ReadOnly);
+        rules.set(&self.home_of(attempt), Access::Open);
+        rules.set(&attempt.folder, Access::Open);
+        if let Some(secrets) = secrets::folder(attempt) {
+            rules.set(&secrets, Access::Open);
+        }
+        Some(rules)
+    }
+}
+
+/// CUDA loads this module by a program that makes itself root, which none can do that is confined: it is there before.
+fn load_unified_memory() {
+    let has_driver = Path::new("/proc/driver/nvidia/version").exists();
+    if has_driver && !Path::new("/dev/nvidia-uvm").exists() {
+        let loaded = Command::new("nvidia-modprobe")
+            .args(["-c", "0", "-u"])
+            .status();
+        if !loaded.as_ref().is_ok_and(ExitStatus::success) {
+            tracing::warn!(
+                ?loaded,
+                "runs without an image may find no GPU: nvidia-uvm is not loaded"
+            );
+        }
+    }
+}
+
+/// The cluster's authority, and those that the machine believes: coordinators may show others than the platform's own
+/// clients a certificate of one of these.
+fn with_authorities_of_machine(authority: &str) -> String {
+    let machine = openssl_probe::probe().cert_file;
+    let machine = machine.and_then(|file| fs::read_to_string(file).ok());
+    format!("{authority}\n{}", machine.unwrap_or_default())
+}
+
+/// A tenant's or a user's, as a part of a path: the platform lets no other names in.
+fn name(text: &str) -> &str {
+    match text {
+        text if text.is_empty() || text.starts_with('.') || text.contains('/') => "nobody",
+        text => text,
+    }
+}
+
+/// Whether a home is this user's alone, and neither the machine's root nor a folder that others write to.
+fn is_private(home: &Path) -> bool {
+    let about = fs::metadata(home);
+    home.parent().is_some()
+        && about.is_ok_and(|about| {
+            about.is_dir()
+                && about.uid() == rustix::process::geteuid().as_raw()
+                && about.mode() & 0o002 == 0
+        })
+}
+
+/// What of a home the programs on this search path are made of.
+fn programs(home: &Path, path: &OsStr) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    // With packages that are installed for one user come keys and histories.
+    let local = home.join(".local");
+    for folder in std::env::split_paths(path) {
+        let Ok(folder) = folder.canonicalize() else {
+            continue;
+        };
+        for python in ["python3", "python"] {
+            found.extend(installations(&folder.join(python)));
+        }
+        let around = folder.parent().unwrap_or(&folder);
+        if !folder.starts_with(home) || folder == home {
+            continue;
+        }
+        let has = |name: &str| around.join(name).is_dir();
+        if around != home && around != local && BESIDE_PROGRAMS.iter().any(|name| has(name)) {
+            found.push(around.to_owned());
+        }
+        found.push(folder);
+    }
+    found.push(local.join("lib"));
+    found.retain(|folder| folder.starts_with(home) && folder != home && *folder != local);
+    found.sort();
+    found.dedup();
+    found
+}
+
+/// The installations that a Python leads to: by each of its links, or as the base of its virtual environment.
+fn installations(python: &Path) -> Vec<PathBuf> {
+    const MAX_LINKS: usize = 40;
+    let follow = |link: &PathBuf| Some(link.parent()?.join(fs::read_link(link).ok()?));
+    let targets = std::iter::successors(Some(python.to_owned()), follow)
+        .skip(1)
+        .take(MAX_LINKS);
+    let settings = fs::read_to_string(python.with_file_name("../pyvenv.cfg")).unwrap_or_default();
+    let base = settings
+        .lines()
+        .find_map(|line| line.strip_prefix("home = "))
+        .map(PathBuf::from);
+    let mut found = Vec::new();
+    for bin in targets
+        .filter_map(|target| target.parent().map(Path::to_owned))
+        .chain(base)
+    {
+        let Some(prefix) = bin
+            .parent()
+            .filter(|_| Some(bin.as_path()) != python.parent())
+        else {
+            continue;
+        };
+        // uv links `cpython-3.12` to `cpython-3.12.7`, and a link is visible only with its folder.
+        let versions = prefix.parent().filter(|folder| {
+            prefix.is_symlink() && (folder.ends_with("python") || folder.ends_with("versions"))
+        });
+        found.extend(
+            [bin.as_path(), prefix]
+                .into_iter()
+                .chain(versions)
+                .filter_map(|folder| folder.canonicalize().ok()),
+        );
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_a_home_others_see_programs_and_what_they_are_made_of() {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path().canonicalize().unwrap();
+        let at = |path: &str| home.join(path);
+        for folder in [
+            ".cargo/bin",
+            ".local/bin",
+            ".local/lib",
+            ".local/share/uv/python/3.12/bin",
+            ".pyenv/libexec",
+            ".pyenv/shims",
+            "bin",
+            "lib",
+        ] {
+            fs::create_dir_all(at(folder)).unwrap();
+        }
+        let python = at(".local/share/uv/python/3.12/bin/python3");
+        fs::write(&python, "").unwrap();
+        symlink(python, at(".local/bin/python3")).unwrap();
+        let searched = [
+            ".cargo/bin",
+            ".local/bin",
+            ".pyenv/shims",
+            "bin",
+            "gone",
+            "",
+        ]
+        .map(at);
+        let searched = searched.into_iter().chain(["/usr/bin".into()]);
+        let mut found = programs(&home, &std::env::join_paths(searched).unwrap());
+        found.sort();
+        let expected = [
+            ".cargo/bin",
+            ".local/bin",
+            ".local/lib",
+            ".local/share/uv/python/3.12",
+            ".local/share/uv/python/3.12/bin",
+            ".pyenv",
+            ".pyenv/shims",
+            "bin",
+        ];
+        assert_eq!(found, expected.map(at));
+    }
+
+    #[test]
+    fn a_virtual_environment_outside_the_home_opens_its_base_python() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().canonicalize().unwrap().join(path);
+        for folder in ["home/uv/python/3.12.7/bin", "linked/bin", "copied/bin"] {
+            fs::create_dir_all(at(folder)).unwrap();
+        }
+        symlink("3.12.7", at("home/uv/python/3.12")).unwrap();
+        symlink(
+            at("home/uv/python/3.12/bin/python3"),
+            at("linked/bin/python"),
+        )
+        .unwrap();
+        fs::write(
+            at("copied/pyvenv.cfg"),
+            format!("home = {}\n", at("home/uv/python/3.12.7/bin").display()),
+        )
+        .unwrap();
+        for (environment, opened) in [
+            ("linked/bin", "home/uv/python"),
+            ("copied/bin", "home/uv/python/3.12.7"),
+        ] {
+            assert_eq!(
+                programs(&at("home"), at(environment).as_os_str())[..2],
+                [at("home/.local/lib"), at(opened)]
+            );
+        }
+    }
+
+    #[test]
+    fn no_name_leads_out_of_the_homes() {
+        for (given, named) in [
+            ("ana", "ana"),
+            ("", "nobody"),
+            ("..", "nobody"),
+            ("a/b", "nobody"),
+        ] {
+            assert_eq!(name(given), named);
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Memory and CPU limits by control groups, where this machine lets us make any.
+//!
+//! Only a workload that asked for a limit gets a group, or that the driver may hold by its group to a part of a GPU: a
+//! group costs several system calls, and a run that asked for nothing must not pay for it.
+
+use crate::launcher::group_for_workloads;
+use agent_core::{Assignment, GrantedDevice, Key};
+use agent_host::cgroups::{DEVICE_MEMORY, PROCESSES, TREE, hand_on};
+use agent_host::info::has_unified_control_groups;
+use agent_runtime::attempt::LaunchFailure;
+use agent_runtime::cache::blobs::name_of;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::{fs, io, process};
+
+const NAME: &str = "engineersofai-platform";
+/// Controllers of what runs ask for.
+const LIMITED: [&str; 2] = ["memory", "cpu"];
+/// Length of a CPU period; the kernel's own default.
+const PERIOD_US: u64 = 100_000;
+
+/// Which hierarchy is there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Hierarchy {
+    /// One tree for all, and the group below which those of attempts lie.
+    Unified(PathBuf),
+    /// A tree for each controller; either may be missing.
+    Separate {
+        memory: Option<PathBuf>,
+        cpu: Option<PathBuf>,
+    },
+    /// None we may write.
+    None,
+}
+
+/// Makes and removes the groups of attempts.
+#[derive(Debug, Clone)]
+pub(super) struct ControlGroups {
+    hierarchy: Hierarchy,
+    /// Two agents on one machine must not share groups.
+    agent: String,
+}
+
+impl ControlGroups {
+    /// Finds out by trying: permissions alone do not tell. `folder` is this agent's alone, with its launcher's socket.
+    pub(super) fn detect(folder: &Path) -> Self {
+        let root = Path::new(TREE);
+        let hierarchy = if has_unified_control_groups() {
+            let left = group_for_workloads(folder).filter(|group| is_usable(group, group));
+            let group = left.or_else(|| unified(root));
+            group.map_or(Hierarchy::None, Hierarchy::Unified)
+        } else {
+            let usable = |controller: &str, limit: &str| {
+                let folder = root.join(controller).join(NAME);
+                fs::create_dir_all(&folder).ok()?;
+                // It may exist already, left by an agent that ran as root.
+                rustix::fs::access(&folder, rustix::fs::Access::WRITE_OK).ok()?;
+                folder.join(limit).exists().then_some(folder)
+            };
+            match (
+                usable("memory", "memory.limit_in_bytes"),
+                usable("cpu", "cpu.cfs_quota_us"),
+            ) {
+                (None, None) => Hierarchy::None,
+                (memory, cpu) => Hierarchy::Separate { memory, cpu },
+            }
+        };
+        Self {
+            hierarchy,
+            agent: name_of(folder),
+        }
+    }
+
+    fn folders(&self, key: Key) -> Vec<PathBuf> {
+        let roots: Vec<PathBuf> = match &self.hierarchy {
+            // Those of an agent before us may lie where nothing was left to a service.
+            Hierarchy::Unified(root) => BTreeSet::from([root.clone(), Path::new(TREE).join(NAME)])
+                .into_iter()
+                .collect(),
+            Hierarchy::Separate { memory, cpu } => memory.iter().chain(cpu).cloned().collect(),
+            Hierarchy::None => Vec::new(),
+        };
+        let ending = format!(".{key}");
+        // Earlier agents named them after their own process, and what those began may live yet.
+        let is_process = |agent: &str| agent.len() < 8 && agent.bytes().all(|b| b.is_ascii_digit());
+        let is_own = |name: &str| {
+            let agent = name.strip_suffix(&ending);
+            agent.is_some_and(|agent| agent == self.agent || is_process(agent))
+        };
+        let entries = roots.into_iter().filter_map(|root| fs::read_dir(root).ok());
+        let entries = entries.flatten().flatten();
+        let own = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_own));
+        own.map(|entry| entry.path()).collect()
+    }
+
+    fn name(&self, key: Key) -> String {
+        format!("{}.{key}", self.agent)
+    }
+
+    /// What a process writes its number into to be held to the limits of a member; nothing where it has none.
+    pub(super) fn files(&self, key: Key) -> Vec<PathBuf> {
+        let folders = self.folders(key).into_iter();
+        folders.map(|folder| folder.join(PROCESSES)).collect()
+    }
+
+    /// Makes the groups for what was asked for; the files a process writes itself into.
+    pub(super) fn create(&self, assignment: &Assignment) -> Result<Vec<PathBuf>, LaunchFailure> {
+        let name = self.name(assignment.key);
+        let memory_bytes = assignment.memory_mib << 20;
+        let quota_us = assignment.cpu_milli * PERIOD_US / 1000;
+        let mut files = Vec::new();
+        let mut limit = |root: &Path, settings: &[(&str, String)]| {
+            let _place = agent_host::crash_points::around("persist", "a control group");
+            let folder = root.join(&name);
+            let outcome = fs::create_dir_all(&folder).and_then(|()| {
+                settings
+                    .iter()
+                    .try_for_each(|(file, value)| fs::write(folder.join(file), value))
+            });
+            files.push(folder.join(PROCESSES));
+            outcome.map_err(|error: io::Error| {
+                LaunchFailure::node(format!(
+                    "cannot set the limits in {}: {error}",
+                    folder.display()
+                ))
+            })
+        };
+        match &self.hierarchy {
+            Hierarchy::None => {}
+            Hierarchy::Unified(root) => {
+                // Written also where there is none: another run of this name may have left a group.
+                let or_none = |asked: u64| match asked {
+                    0 => "max".to_owned(),
+                    asked => asked.to_string(),
+                };
+                let has_part = |device: &GrantedDevice| !device.simulated && device.memory_mib > 0;
+                let is_capped = assignment.devices.iter().any(has_part);
+                if memory_bytes > 0 || quota_us > 0 || is_capped {
+                    // The service that it was left to may have begun anew since.
+                    hand_on(root, &root.join(&name), &LIMITED);
+                    if is_capped {
+                        hand_on(Path::new(TREE), &root.join(&name), &[DEVICE_MEMORY]);
+                    }
+                    let cpu = format!("{} {PERIOD_US}", or_none(quota_us));
+                    limit(
+                        root,
+                        &[("memory.max", or_none(memory_bytes)), ("cpu.max", cpu)],
+                    )?;
+                }
+            }
+            Hierarchy::Separate { memory, cpu } => {
+                if let Some(root) = memory.as_ref().filter(|_| memory_bytes > 0) {
+                    limit(root, &[("memory.limit_in_bytes", memory_bytes.to_string())])?;
+                }
+                if let Some(root) = cpu.as_ref().filter(|_| quota_us > 0) {
+                    limit(
+                        root,
+                        &[
+                            ("cpu.cfs_period_us", PERIOD_US.to_string()),
+                            ("cpu.cfs_quota_us", quota_us.to_string()),
+                        ],
+                    )?;
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// Whether the kernel ended something of this attempt for its memory limit.
+    pub(super) fn out_of_memory(&self, assignment: &Assignment) -> bool {
+        if assignment.memory_mib == 0 {
+            return false;
+        }
+        self.folders(assignment.key).iter().any(|folder| {
+            ["memory.events", "memory.oom_control"].iter().any(|file| {
+                fs::read_to_string(folder.join(file)).is_ok_and(|text| {
+                    text.lines().any(|line| {
+                        line.strip_prefix("oom_kill ")
+                            .is_some_and(|count| count.trim() != "0")
+                    })
+                })
+            })
+        })
+    }
+
+    /// Removes the groups of an ended attempt, and kills what hid in them.
+    pub(super) fn remove(&self, key: Key) {
+        for folder in self.folders(key) {
+            let _ = fs::write(folder.join("cgroup.kill"), "1");
+            let _ = fs::remove_dir(folder);
+        }
+    }
+
+    pub(super) fn enforcement(&self, assignment: &Assignment) -> String {
+        let (has_memory, has_cpu) = match &self.hierarchy {
+            Hierarchy::Unified(_) => (true, true),
+            Hierarchy::Separate { memory, cpu } => (memory.is_some(), cpu.is_some()),
+            Hierarchy::None => (false, false),
+        };
+        let say = |what: &str, asked: bool, enforced: bool| match (asked, enforced) {
+            (false, _) => format!("{what}: no limit"),
+            (true, true) => format!("{what}: control group"),
+            (true, false) => {
+                format!("{what}: not enforced, this node has no writable control groups")
+            }
+        };
+        format!(
+            "{}; {}; processes that leave the process group are not stopped with it",
+            say("memory", assignment.memory_mib > 0, has_memory),
+            say("cpu", assignment.cpu_milli > 0, has_cpu),
+        )
+    }
+}
+
+/// The group of all that platforms on this machine run, where no service manager has left them one.
+fn unified(root: &Path) -> Option<PathBuf> {
+    let folder = root.join(NAME);
+    fs::create_dir_all(&folder).ok()?;
+    is_usable(root, &folder).then_some(folder)
+}
+
+/// Whether groups below this one have the limits that runs ask for, once all from `top` down hand them on.
+fn is_usable(top: &Path, group: &Path) -> bool {
+    let probe = group.join(format!("probe-{}", process::id()));
+    hand_on(top, &probe, &LIMITED);
+    if fs::create_dir_all(&probe).is_err() {
+        return false;
+    }
+    let is_usable = probe.join("memory.max").exists() && probe.join("cpu.max").exists();
+    let _ = fs::remove_dir(probe);
+    is_usable
+}

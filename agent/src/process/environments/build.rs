@@ -1,0 +1,424 @@
+//! Fills environments: with what is required for all who require the same, and with a run's own projects.
+
+use super::installers::{self, MARKER, Order, Python};
+use super::interpreters::Pythons;
+use super::{install_sandbox, overlay, pip, reuse};
+use crate::process::orphans;
+use agent_host::beneath;
+use agent_host::tree::blocking;
+use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
+use agent_runtime::python::requirements::{self, CONSTRAINTS, Requirements};
+use agent_runtime::python::{indexes, references};
+use rustix::fs::syncfs;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::process::Command;
+use tokio::sync::OnceCell;
+
+/// In an environment: which projects of a run's folder are installed on top of it.
+const PROJECTS: &str = "projects";
+const TAKE_PROJECTS_OUT: &str = include_str!("projects.py");
+/// Has pip install old projects in the way that keeps where they come from.
+const SAY_WHERE_FROM: &str = "PIP_USE_PEP517";
+/// In an attempt's folder: options of its requirements.
+const OPTIONS: &str = "options.txt";
+/// In an attempt's folder: its lists of requirements, where the installer cannot read those of the run's folder.
+const LISTS: &str = "lists";
+
+/// Has what it takes to fill them.
+#[derive(Debug)]
+pub(crate) struct Builder {
+    interpreter: PathBuf,
+    /// Where environments with pip alone are, one for each Python.
+    pips: PathBuf,
+    pub(crate) pythons: Pythons,
+    python: OnceCell<Python>,
+    uv: OnceCell<Option<PathBuf>>,
+    /// What pip is told here.
+    settings: OnceCell<pip::Settings>,
+}
+
+impl Builder {
+    pub(crate) fn new(interpreter: PathBuf, pips: PathBuf, pythons: Pythons) -> Self {
+        Self {
+            interpreter,
+            pips,
+            pythons,
+            python: OnceCell::new(),
+            uv: OnceCell::new(),
+            settings: OnceCell::new(),
+        }
+    }
+
+    pub(crate) async fn python(&self) -> Result<&Python, String> {
+        self.python
+            .get_or_try_init(|| self.pythons.ask(&self.interpreter))
+            .await
+    }
+
+    pub(crate) async fn uv(&self) -> Option<&Path> {
+        self.uv.get_or_init(installers::uv).await.as_deref()
+    }
+
+    /// uv, where it may install for a run: it cannot keep to the indexes of a policy.
+    pub(crate) async fn uv_for(&self, attempt: &Attempt) -> Option<&Path> {
+        match attempt.assignment.workload.package_indexes.is_empty() {
+            true => self.uv().await,
+            false => None,
+        }
+    }
+
+    pub(crate) fn pip_folder(&self, python: &Python) -> PathBuf {
+        let name = hex::encode(Sha256::digest(python.identity()));
+        self.pips.join(&name[..32])
+    }
+
+    /// An environment with pip alone.
+    pub(crate) async fn make_pip(
+        &self,
+        python: &Python,
+        folder: &Path,
+        attempt: &Attempt,
+    ) -> Result<(), LaunchFailure> {
+        // What goes wrong here is nothing for the run's own log.
+        let log = attempt.folder.join("pip.log");
+        if create(None, python, folder, attempt, &log).await.is_ok() {
+            return complete(folder).await;
+        }
+        let uv = self.uv().await;
+        create(uv, python, folder, attempt, &log).await?;
+        let settings = pip::settings_of(std::env::vars());
+        let uv = Command::new(uv.unwrap_or(Path::new("uv")));
+        let mut install = uv_installer(uv, folder, &settings, false);
+        install.arg("pip").current_dir(&attempt.folder);
+        let installed = installers::run(install, &log).await?;
+        installed.map_err(|tail| refused("installing pip", &tail))?;
+        complete(folder).await
+    }
+
+    /// An environment with what is required, but for projects of the run's folder.
+    pub(crate) async fn build(
+        &self,
+        python: &Python,
+        environment: &Path,
+        order: Order<'_>,
+    ) -> Result<(), LaunchFailure> {
+        let Order {
+            attempt,
+            requirements,
+            ..
+        } = order;
+        let _place = agent_host::crash_points::around("persist", "an environment");
+        let log = attempt.log();
+        let uv = self.uv_for(attempt).await;
+        let is_uv_left_out = uv.is_none() && self.uv().await.is_some();
+        let created = create(uv, python, environment, attempt, &log).await;
+        created.map_err(|failure| match is_uv_left_out {
+            true => failure
+                .about("uv cannot keep to the indexes that the policy binds packages to, and pip"),
+            false => failure,
+        })?;
+        if uv.is_none()
+            && let Err(why) = reuse::seed(python, environment, order).await
+        {
+            tracing::warn!(run = %attempt.key(), why, "cannot reuse installed packages");
+            create(uv, python, environment, attempt, &log).await?;
+        }
+        let indexes = &attempt.assignment.workload.package_indexes;
+        indexes::bind(&environment.join(&python.packages), indexes)
+            .map_err(|error| storage_failure(environment, &error))?;
+        let references = &requirements.references;
+        let folder = attempt.work().join(&references.base);
+        let mut install = self.installer(environment, &folder, order).await?;
+        let mut empty = requirements.extras.is_empty();
+        if let Some(file) = &requirements.file {
+            install
+                .arg("-r")
+                .arg(readable(file, requirements, attempt)?);
+            empty = empty && fs::metadata(file).is_ok_and(|about| about.len() == 0);
+        }
+        install.args(requirements.extras);
+        if !requirements.constraints.is_empty() {
+            let list = write_constraints(&attempt.folder, &requirements.constraints)
+                .map_err(|error| storage_failure(&attempt.folder, &error))?;
+            install.arg("-r").arg(list);
+        }
+        if !references.projects.is_empty() {
+            install.env(SAY_WHERE_FROM, "1");
+        }
+        if !empty && let Err(tail) = installers::run(install, &log).await? {
+            let _ = fs::remove_dir_all(environment);
+            return Err(refused("installing requirements", &tail));
+        }
+        if !references.projects.is_empty() {
+            take_projects_out(python, environment, order).await?;
+        }
+        reuse::register(python, environment, order)
+            .map_err(|error| storage_failure(environment, &error))?;
+        complete(environment).await
+    }
+
+    /// Installs projects into the environment of the run that they belong to. What they depend on is there.
+    pub(crate) async fn install_projects(
+        &self,
+        own: &Path,
+        projects: &[(PathBuf, bool)],
+        order: Order<'_>,
+    ) -> Result<(), LaunchFailure> {
+        let attempt = order.attempt;
+        let work = attempt.work();
+        // Where packages come from is also where the tools come from that build a project.
+        let options = attempt.folder.join(OPTIONS);
+        fs::write(&options, order.requirements.references.options(&work))
+            .map_err(|error| storage_failure(&options, &error))?;
+        let mut install = self.installer(own, &work, order).await?;
+        install.env(SAY_WHERE_FROM, "1");
+        install.arg("--no-deps").arg("-r").arg(&options);
+        for (project, is_editable) in projects {
+            if *is_editable {
+                install.arg("-e");
+            }
+            install.arg(work.join(project));
+        }
+        let installed = installers::run(install, &attempt.log()).await?;
+        installed.map_err(|tail| refused("installing the projects of the folder", &tail))
+    }
+
+    /// What installs into an environment; what it is to install is missing.
+    async fn installer(
+        &self,
+        environment: &Path,
+        folder: &Path,
+        order: Order<'_>,
+    ) -> Result<Command, LaunchFailure> {
+        let start = |program: &Path| -> Result<Command, LaunchFailure> {
+            let command = install_sandbox::command(order.held, program, folder, environment);
+            let mut command = command.map_err(|error| unheld(&error))?;
+            command.env(orphans::INSTALLS_INTO, environment);
+            Ok(command)
+        };
+        if let Some(uv) = self.uv_for(order.attempt).await {
+            let names_index = order.requirements.references.names_index();
+            let settings = self.settings().await;
+            return Ok(uv_installer(start(uv)?, environment, settings, names_index));
+        }
+        let mut pip = start(&environment.join("bin/python"))?;
+        pip.args(["-m", "pip", "install", "--disable-pip-version-check"]);
+        pip.args(["--no-input", "--progress-bar", "off"]);
+        if order.held.is_some() {
+            // It has another home, and does not find the files of the agent's user.
+            pip.envs(pip::variables(self.settings().await));
+        }
+        if self.uv().await.is_some() {
+            pip.envs(pip::in_place_of_uv(|name| std::env::var(name).ok()));
+        }
+        Ok(pip)
+    }
+
+    /// What pip is told on this node.
+    async fn settings(&self) -> &pip::Settings {
+        let ask = || async {
+            if let Ok(python) = self.python().await {
+                let own = self.pip_folder(python).join("bin/python");
+                for python in [&python.program, &own] {
+                    if let Some(settings) = pip::settings(python).await {
+                        return settings;
+                    }
+                }
+            }
+            pip::settings_of(std::env::vars())
+        };
+        self.settings.get_or_init(ask).await
+    }
+}
+
+/// Returns a requirements file that refers to the constraints, because uv splits the path after `--constraint` at spaces.
+fn write_constraints(folder: &Path, constraints: &[String]) -> io::Result<PathBuf> {
+    let list = "constrained.txt";
+    write(folder, CONSTRAINTS, constraints.join("\n").as_bytes())?;
+    write(folder, list, format!("-c {CONSTRAINTS}\n").as_bytes())?;
+    Ok(folder.join(list))
+}
+
+fn unheld(error: &io::Error) -> LaunchFailure {
+    LaunchFailure::node(format!(
+        "what installs packages cannot be kept from the platform's files: {error}"
+    ))
+}
+
+/// A list that the installer can read: comments may have any encoding, and installers want UTF-8 there too. Where one has
+/// another, all lists are written without comments to a folder of their own, with links to what else they refer to.
+fn readable(
+    list: &Path,
+    requirements: &Requirements,
+    attempt: &Attempt,
+) -> Result<PathBuf, LaunchFailure> {
+    let work = attempt.work();
+    let folder = requirements::folder(attempt)?;
+    let files = &requirements.references.files;
+    let rewritten: BTreeMap<_, _> = files
+        .iter()
+        .filter_map(|file| Some((file, references::readable(&folder, file)?)))
+        .collect();
+    let Some(first) = list
+        .strip_prefix(&work)
+        .ok()
+        .filter(|_| !rewritten.is_empty())
+    else {
+        return Ok(list.to_owned());
+    };
+    let lists = attempt.folder.join(LISTS);
+    let write = || -> io::Result<()> {
+        if lists.exists() {
+            fs::remove_dir_all(&lists)?;
+        }
+        for file in files {
+            let place = lists.join(file);
+            fs::create_dir_all(place.parent().unwrap_or(&lists))?;
+            match rewritten.get(file) {
+                Some(text) => fs::write(place, text)?,
+                None => symlink(work.join(file), place)?,
+            }
+        }
+        Ok(())
+    };
+    write().map_err(|error| storage_failure(&lists, &error))?;
+    Ok(lists.join(first))
+}
+
+/// The projects of a run's folder that belong on top of an environment, and whether each is editable.
+pub(crate) fn projects(environment: &Path) -> Vec<(PathBuf, bool)> {
+    let folder = beneath::root(environment).ok().flatten();
+    let file = folder.and_then(|folder| beneath::open(&folder, PROJECTS).ok());
+    let projects = file.and_then(|file| serde_json::from_reader(file).ok());
+    projects.unwrap_or_default()
+}
+
+fn uv_installer(
+    mut install: Command,
+    environment: &Path,
+    settings: &pip::Settings,
+    names_index: bool,
+) -> Command {
+    let is_set = |name: &str| std::env::var_os(name).is_some();
+    let (arguments, variables) = pip::for_uv(settings, names_index, is_set);
+    install.args(["pip", "install", "--python"]);
+    install.arg(environment.join("bin/python"));
+    install.args(arguments).envs(variables);
+    install
+}
+
+/// Ends what an agent before this one has left at work in an environment: the lock says that nobody else builds here.
+pub(crate) async fn end_leftovers(environment: &Path) -> Result<(), LaunchFailure> {
+    let folder = environment.to_owned();
+    blocking(move || orphans::kill_installers(&folder))
+        .await
+        .map_err(|error| storage_failure(environment, &error))
+}
+
+/// An empty environment, in place of what is there.
+async fn create(
+    uv: Option<&Path>,
+    python: &Python,
+    environment: &Path,
+    attempt: &Attempt,
+    log: &Path,
+) -> Result<(), LaunchFailure> {
+    end_leftovers(environment).await?;
+    match fs::remove_dir_all(environment) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(storage_failure(environment, &error));
+        }
+        _ => {}
+    }
+    let mut create = Command::new(uv.unwrap_or(&python.program));
+    match uv {
+        Some(_) => create
+            .args(["venv", "--quiet", "--python"])
+            .arg(&python.program),
+        None => create.args(["-m", "venv"]),
+    };
+    create.arg(environment);
+    create.env(orphans::INSTALLS_INTO, environment);
+    // Python looks for its own modules there first: a `logging.py` of the run's folder would take their place.
+    create.current_dir(&attempt.folder);
+    let Err(tail) = installers::run(create, log).await? else {
+        return Ok(());
+    };
+    // Every node of such a system lacks it, and all of them would be cordoned, one after the other.
+    let lacks = ["ensurepip is not", "No module named ensurepip"];
+    if lacks.iter().any(|words| tail.contains(words)) {
+        return Err(LaunchFailure::user(
+            "this node cannot make virtual environments, for Python's ensurepip is not there: install \
+             python3-venv (or uv) on the nodes, or bring your own with --image",
+        ));
+    }
+    Err(LaunchFailure::node(format!(
+        "cannot make a virtual environment with {}: {tail}",
+        python.program.display()
+    )))
+}
+
+/// Writes down which projects of the run's folder were installed, and removes them from an environment for all.
+async fn take_projects_out(
+    python: &Python,
+    environment: &Path,
+    order: Order<'_>,
+) -> Result<(), LaunchFailure> {
+    let work = order.attempt.work();
+    let program = environment.join("bin/python");
+    // What was installed is loaded when Python starts.
+    let take_out = install_sandbox::command(order.held, &program, &work, environment);
+    let output = take_out
+        .map_err(|error| unheld(&error))?
+        .args(["-I", "-c", TAKE_PROJECTS_OUT])
+        .args([environment.join(&python.packages), work])
+        .stdin(Stdio::null())
+        .output()
+        .await
+        .map_err(|error| storage_failure(environment, &error))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(LaunchFailure::node(format!(
+            "cannot tell which projects of the folder were installed: {}",
+            said.trim()
+        )));
+    }
+    write(environment, PROJECTS, &output.stdout)
+        .map_err(|error| storage_failure(environment, &error))
+}
+
+/// Writes a file into an environment: what was installed may have laid a link in its place.
+fn write(environment: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+    let folder = beneath::root(environment)?.ok_or(io::ErrorKind::NotFound)?;
+    let _ = folder.remove_file(name);
+    folder.write(name, content)
+}
+
+/// Says that an environment is whole.
+async fn complete(environment: &Path) -> Result<(), LaunchFailure> {
+    let folder = environment.to_owned();
+    let completed = blocking(move || {
+        overlay::share_programs(&folder)?;
+        // After a power cut the marker would stand beside files that never reached the disk.
+        syncfs(File::open(&folder)?)?;
+        write(&folder, MARKER, b"")
+    });
+    completed
+        .await
+        .map_err(|error| storage_failure(environment, &error))
+}
+
+/// Whose fault it is that an installer has failed.
+fn refused(what: &str, tail: &str) -> LaunchFailure {
+    let message = format!("{what} failed: {tail}");
+    match tail.contains("No space left on device") {
+        true => LaunchFailure::node(format!("{message}; the node's disk is full")),
+        false => LaunchFailure::user(message),
+    }
+}

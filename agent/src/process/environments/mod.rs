@@ -1,0 +1,515 @@
+//! Cached virtual environments: built once for equal requirements, shared by every run that asks.
+//!
+//! The key is the content: requirements with all that they refer to, what the command needs beside them, and the
+//! node's Python. A marker file says that one is complete; without it the folder is rubbish of an interrupted build.
+//! Nothing else is ever installed there: each run has an environment of its own on top.
+
+mod build;
+pub(crate) mod bytecode;
+mod install_sandbox;
+mod installers;
+mod interpreters;
+mod overlay;
+mod pip;
+mod reuse;
+
+pub use install_sandbox::Held;
+pub use overlay::Environment;
+
+use agent_host::beneath;
+use agent_host::disk::replace;
+use agent_host::file_lock::FileLock;
+use agent_host::tree::blocking;
+use agent_runtime::Progress;
+use agent_runtime::attempt::exit::read_exit;
+use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
+use agent_runtime::python::indexes::{self, Indexes};
+use agent_runtime::python::install_locks::Turns;
+use agent_runtime::python::packages::Installed;
+use agent_runtime::python::references::{self, OfProjects};
+use agent_runtime::python::requirements::{self, Requirements};
+use build::Builder;
+use installers::{MARKER, Order, Python, find_program};
+use interpreters::Pythons;
+use overlay::Shared;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use tokio::sync::OnceCell;
+
+/// In an attempt's folder: the environment that it lives in. It stands until the attempt has ended, also
+/// when the agent that wrote it is long gone.
+const HELD: &str = "environment";
+/// Files of the locks on environments: who builds or removes one holds it alone, who takes one into use
+/// beside others.
+const LOCKS: &str = "locks";
+/// How often a lock that another process holds is asked for.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// An environment on its way out, beside those that are there.
+const EVICTED: &str = "evicted-";
+/// The folder of environments with pip alone, one for each Python.
+const PIP: &str = "pip";
+/// The folder of programs that the node's own Python has.
+const NODE: &str = "node";
+/// The folder of what the node's Pythons say of themselves.
+const PYTHONS: &str = "pythons";
+
+/// The cache of environments.
+#[derive(Debug)]
+pub struct Environments {
+    folder: PathBuf,
+    programs: PathBuf,
+    limit: usize,
+    builder: Builder,
+    /// What runs without requirements have beneath their own environment.
+    node: OnceCell<Shared>,
+    pip: OnceCell<Shared>,
+    turns: Turns,
+}
+
+/// The right to one environment, also among processes: two `platform run --dev` share a cache. It ends
+/// with the process that holds it; an installer does not inherit it.
+#[derive(Debug)]
+struct Lock {
+    _held: FileLock,
+}
+
+/// [`FileLock::try_shared`] or [`FileLock::try_exclusive`].
+type TryLock = fn(&File) -> io::Result<Option<FileLock>>;
+
+impl Environments {
+    /// Opens the cache; `limit` environments are kept, the least recently used go first.
+    pub fn open(folder: PathBuf, interpreter: PathBuf, limit: usize) -> io::Result<Self> {
+        let programs = folder.join("programs");
+        fs::create_dir_all(&programs)?;
+        fs::create_dir_all(folder.join(LOCKS))?;
+        // What an agent before us had no time to remove.
+        for entry in fs::read_dir(&folder)?.flatten() {
+            if entry.file_name().to_string_lossy().starts_with(EVICTED) {
+                let _ = fs::remove_dir_all(entry.path());
+            }
+        }
+        if let Some(path) = find_program(&interpreter) {
+            let link = programs.join("python");
+            let _ = fs::remove_file(&link);
+            std::os::unix::fs::symlink(path, link)?;
+        }
+        Ok(Self {
+            builder: Builder::new(
+                interpreter,
+                folder.join(PIP),
+                Pythons::new(folder.join(PYTHONS)),
+            ),
+            folder,
+            programs,
+            limit,
+            node: OnceCell::new(),
+            pip: OnceCell::new(),
+            turns: Turns::default(),
+        })
+    }
+
+    /// A folder with `python`, for the end of PATH on machines that only have `python3`.
+    pub fn fallback_programs(&self) -> &Path {
+        &self.programs
+    }
+
+    /// The environment of an attempt: its own, on top of what it requires, which is built if nobody has. None where the
+    /// node has no Python and nothing is required. Installers are held to what `held` says.
+    pub async fn ensure(
+        &self,
+        attempt: &Attempt,
+        held: Option<&Held>,
+        progress: &Progress,
+    ) -> Result<Option<Environment>, LaunchFailure> {
+        let own = Environment::place(&attempt.folder);
+        let indexes = &attempt.assignment.workload.package_indexes;
+        let Some(requirements) = Requirements::of(attempt)? else {
+            let Some((python, shared)) = self.node().await else {
+                return Ok(None);
+            };
+            return make(own, python, shared.clone(), indexes).await.map(Some);
+        };
+        let python = self.builder.python().await.map_err(|error| {
+            LaunchFailure::node(format!("requirements need Python, and {error}"))
+        })?;
+        let pip = match self.builder.uv_for(attempt).await {
+            // It leaves pip out of what it makes.
+            Some(_) => self.pip(python, attempt, progress).await,
+            None => Shared::default(),
+        };
+        let order = Order {
+            attempt,
+            requirements: &requirements,
+            held,
+        };
+        let environment = match self.original(python, order).await? {
+            Some(environment) => environment,
+            None => self.shared(python, order, progress).await?,
+        };
+        let cache = bytecode::cache(&self.folder, &attempt.assignment.workload, held.is_some());
+        let (folder, packages) = (environment.clone(), python.packages.clone());
+        if let Err(error) = blocking(move || bytecode::link(&folder, &packages, &cache)).await {
+            tracing::warn!(run = %attempt.key(), %error, "cannot set up the bytecode cache");
+        }
+        let shared = Shared::environment(&environment, python).over(pip);
+        if own.exists() {
+            build::end_leftovers(&own).await?;
+        }
+        let own = make(own, python, shared, indexes).await?;
+        let projects = build::projects(&environment);
+        if !projects.is_empty() {
+            progress.report("installing the projects of the folder");
+            self.builder
+                .install_projects(own.folder(), &projects, order)
+                .await?;
+        }
+        Ok(Some(own))
+    }
+
+    /// The node's Python and what it has. The first run waits for it unless it was asked for before.
+    pub async fn warm_up(&self) {
+        self.node().await;
+    }
+
+    async fn node(&self) -> Option<(&Python, &Shared)> {
+        let python = self.builder.python().await.ok()?;
+        let look = || async {
+            // On some machines `python` is another one.
+            let named = find_program(Path::new("python"));
+            let is_same = match named {
+                Some(named) => self
+                    .builder
+                    .pythons
+                    .ask(&named)
+                    .await
+                    .is_ok_and(|other| other.prefix == python.prefix),
+                None => true,
+            };
+            let (of, folder) = (python.clone(), self.folder.join(NODE));
+            let shared = blocking(move || Shared::node(&of, is_same, &folder)).await;
+            shared
+                .inspect_err(|error| tracing::warn!(%error, "runs install into the node's Python"))
+        };
+        let shared = self.node.get_or_try_init(look).await.ok()?;
+        Some((python, shared))
+    }
+
+    /// For a repeated run: the environment of the original one, if it is cached and still has the same versions.
+    async fn original(
+        &self,
+        python: &Python,
+        order: Order<'_>,
+    ) -> Result<Option<PathBuf>, LaunchFailure> {
+        let Some(requirements) = &order.requirements.unconstrained() else {
+            return Ok(None);
+        };
+        let key = key(
+            python,
+            Order {
+                requirements,
+                ..order
+            },
+        )?;
+        let environment = self.folder.join(&key[..32]);
+        if !self.take_if_free(&environment, order.attempt)? {
+            return Ok(None);
+        }
+        let sites = [environment.join(&python.packages)];
+        let installed = blocking(move || Ok(Installed::read(&sites))).await;
+        let fits =
+            installed.is_ok_and(|installed| installed.satisfies(&order.requirements.constraints));
+        Ok(fits.then_some(environment))
+    }
+
+    /// An environment with what is required, for all who require the same.
+    async fn shared(
+        &self,
+        python: &Python,
+        order: Order<'_>,
+        progress: &Progress,
+    ) -> Result<PathBuf, LaunchFailure> {
+        let attempt = order.attempt;
+        let key = key(python, order)?;
+        let environment = self.folder.join(&key[..32]);
+        if self.take_if_free(&environment, attempt)? {
+            return Ok(environment);
+        }
+        let turn = self.turns.take(&key, progress).await;
+        if self.take_if_free(&environment, attempt)? {
+            return Ok(environment);
+        }
+        let lock = self.lock(&environment, progress).await?;
+        if lock.take(&environment, attempt)? {
+            return Ok(environment);
+        }
+        progress.report("installing requirements");
+        self.remove_derived(&environment);
+        let built = self.builder.build(python, &environment, order).await;
+        drop(turn);
+        built?;
+        // Held before anything is chosen to go, so that this one is not.
+        let taken = lock.take(&environment, attempt)?;
+        drop(lock);
+        self.evict(&attempt.folder);
+        if taken {
+            Ok(environment)
+        } else {
+            Err(LaunchFailure::node(format!(
+                "the environment {} was removed while it was built",
+                environment.display()
+            )))
+        }
+    }
+
+    /// pip, for environments without one. A run that never calls it does without.
+    async fn pip(&self, python: &Python, attempt: &Attempt, progress: &Progress) -> Shared {
+        let built = async {
+            let folder = self.builder.pip_folder(python);
+            let _lock = self.lock(&folder, progress).await?;
+            if !folder.join(MARKER).exists() {
+                self.builder.make_pip(python, &folder, attempt).await?;
+            }
+            Ok::<_, LaunchFailure>(Shared::environment(&folder, python))
+        };
+        let made = self.pip.get_or_init(|| async {
+            built.await.unwrap_or_else(|failure| {
+                tracing::warn!(%failure, "runs have no pip in their environments");
+                Shared::default()
+            })
+        });
+        made.await.clone()
+    }
+
+    fn lock_path(&self, environment: &Path) -> PathBuf {
+        let name = environment.file_name().unwrap_or_default();
+        self.folder.join(LOCKS).join(name)
+    }
+
+    /// Takes it if it is complete. One that another builds or removes just now is not.
+    fn take_if_free(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
+        let path = self.lock_path(environment);
+        match Lock::try_open(&path, FileLock::try_shared) {
+            Ok(Some(lock)) => lock.take(environment, attempt),
+            Ok(None) => Ok(false),
+            Err(error) => Err(storage_failure(&path, &error)),
+        }
+    }
+
+    /// Waits for the right to build it.
+    async fn lock(&self, environment: &Path, progress: &Progress) -> Result<Lock, LaunchFailure> {
+        let path = self.lock_path(environment);
+        let mut told = false;
+        loop {
+            let lock = Lock::try_open(&path, FileLock::try_exclusive)
+                .map_err(|error| storage_failure(&path, &error))?;
+            if let Some(lock) = lock {
+                return Ok(lock);
+            }
+            if !std::mem::replace(&mut told, true) {
+                progress.report("waiting for another run to install the same requirements");
+            }
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+    }
+
+    /// Removes the least recently used environments past the limit.
+    fn evict(&self, attempt: &Path) {
+        let (Some(attempts), Ok(entries)) = (attempt.parent(), fs::read_dir(&self.folder)) else {
+            return;
+        };
+        let mut kept: Vec<(SystemTime, PathBuf)> = entries
+            .flatten()
+            .filter_map(|entry| Some((used(&entry.path())?, entry.path())))
+            .collect();
+        kept.sort();
+        let surplus = kept.len().saturating_sub(self.limit);
+        for (_, path) in kept.into_iter().take(surplus) {
+            if let Some(away) = self.put_away(&path, attempts) {
+                let _ = fs::remove_dir_all(away);
+            }
+        }
+    }
+
+    /// Moves an environment out of the way of those who look for it, if it may go. One that a live
+    /// attempt holds stays, however long ago it was taken into use; so does one used within a day, which
+    /// is likely to be wanted again. Both are looked at under the lock: nobody takes it in between.
+    fn put_away(&self, path: &Path, attempts: &Path) -> Option<PathBuf> {
+        let lock = Lock::try_open(&self.lock_path(path), FileLock::try_exclusive);
+        let _lock = lock.ok()??;
+        let day = Duration::from_secs(24 * 3600);
+        let old = used(path)?.elapsed().is_ok_and(|age| age > day);
+        // Who cannot tell what is held removes nothing.
+        if !old || held(attempts).ok()?.contains(path) {
+            return None;
+        }
+        // The marker first: half an environment must not look whole. Moved, so that one built anew
+        // meanwhile is not what is removed.
+        let _ = fs::remove_file(path.join(MARKER));
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let away = path.with_file_name(format!("{EVICTED}{name}"));
+        fs::rename(path, &away).ok()?;
+        self.remove_derived(path);
+        Some(away)
+    }
+
+    /// Removes what is stored about an environment outside its folder. The caller holds its lock.
+    fn remove_derived(&self, environment: &Path) {
+        let name = environment.file_name().unwrap_or_default();
+        for folder in [bytecode::FOLDER, reuse::FOLDER] {
+            let groups = fs::read_dir(self.folder.join(folder));
+            for group in groups.into_iter().flatten().flatten() {
+                if let Ok(Some(group)) = beneath::root(&group.path()) {
+                    let _ = group
+                        .remove_file(name)
+                        .or_else(|_| group.remove_dir_all(name));
+                }
+            }
+        }
+    }
+}
+
+impl Lock {
+    /// The lock, unless another holds one that it cannot stand beside.
+    fn try_open(path: &Path, try_lock: TryLock) -> io::Result<Option<Self>> {
+        let file = OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(path)?;
+        Ok(try_lock(&file)?.map(|held| Self { _held: held }))
+    }
+
+    /// Whether the environment is complete; then the attempt holds it from now on, and it counts as used.
+    fn take(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
+        let marker = OpenOptions::new()
+            .write(true)
+            .open(environment.join(MARKER));
+        let Ok(marker) = marker else {
+            return Ok(false);
+        };
+        let _ = marker.set_modified(SystemTime::now());
+        replace(
+            &attempt.folder,
+            HELD,
+            environment.as_os_str().as_encoded_bytes(),
+        )
+        .map_err(|error| storage_failure(&attempt.folder, &error))?;
+        Ok(true)
+    }
+}
+
+/// Names the environment that a run shares: whatever would make another one changes it.
+fn key(python: &Python, order: Order<'_>) -> Result<String, LaunchFailure> {
+    let Order {
+        attempt,
+        requirements,
+        held,
+    } = order;
+    let references = &requirements.references;
+    let folder = requirements::folder(attempt)?;
+    let paths = references
+        .paths(&folder, OfProjects::Dependencies)
+        .map_err(|error| storage_failure(&attempt.work(), &error))?;
+    let mut parts = vec![
+        requirements.extras.join(" ").into_bytes(),
+        python.identity().into_bytes(),
+        requirements.text.clone().into_bytes(),
+        references::digest(&folder, &paths).to_vec(),
+    ];
+    let workload = &attempt.assignment.workload;
+    if !references.projects.is_empty() {
+        // Building one runs code that is not all looked at here.
+        parts.push(workload.tenant.clone().into_bytes());
+    }
+    if held.is_some() {
+        // The installer's cache and settings lie in the user's home, where their runs can write whatever they like.
+        parts.push(format!("{}/{}", workload.tenant, workload.user).into_bytes());
+    }
+    parts.extend(
+        requirements
+            .constraints
+            .iter()
+            .cloned()
+            .map(String::into_bytes),
+    );
+    let indexes = &workload.package_indexes;
+    let hook = indexes::files(indexes).into_iter();
+    parts.extend(hook.map(|(_, content)| content.into_bytes()));
+    parts.extend(
+        references
+            .outside
+            .iter()
+            .map(|path| of_machine(path, attempt)),
+    );
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update((part.len() as u64).to_le_bytes());
+        hasher.update(part);
+    }
+    Ok(hex::encode(hasher.finalize()))
+}
+
+/// What is known of a file outside the run's folder. A whole folder may change in any part: nobody shares that.
+fn of_machine(path: &str, attempt: &Attempt) -> Vec<u8> {
+    let path = path.strip_prefix("file://").unwrap_or(path);
+    let file = fs::metadata(path).ok().filter(fs::Metadata::is_file);
+    match file.and_then(|file| Some((file.len(), file.modified().ok()?))) {
+        Some(file) => format!("{path} {file:?}").into_bytes(),
+        None => format!("{path} {}", attempt.folder.display()).into_bytes(),
+    }
+}
+
+/// The environment of one run.
+async fn make(
+    folder: PathBuf,
+    python: &Python,
+    shared: Shared,
+    indexes: &Indexes,
+) -> Result<Environment, LaunchFailure> {
+    let (place, python, indexes) = (folder.clone(), python.clone(), indexes.clone());
+    let made = blocking(move || {
+        let packages = place.join(&python.packages);
+        let made = Environment::make(place, &python, shared)?;
+        indexes::bind(&packages, &indexes)?;
+        Ok(made)
+    });
+    made.await.map_err(|error| storage_failure(&folder, &error))
+}
+
+/// When an environment was last taken into use; none when it is not complete.
+fn used(environment: &Path) -> Option<SystemTime> {
+    fs::metadata(environment.join(MARKER)).ok()?.modified().ok()
+}
+
+/// The environments that attempts in this folder hold: those whose end is not on the disk.
+fn held(attempts: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let mut held = BTreeSet::new();
+    for entry in fs::read_dir(attempts)? {
+        let folder = entry?.path();
+        if read_exit(&folder).is_some() {
+            continue;
+        }
+        match fs::read(folder.join(HELD)) {
+            Ok(path) => {
+                held.insert(PathBuf::from(OsString::from_vec(path)));
+            }
+            // It needs none, or its folder is going just now.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(held)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,197 @@
+//! The node's settings of pip, told to uv: where uv installs, packages are to come from where pip would take them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Stdio;
+use tokio::process::Command;
+
+/// By name, as `pip config list` has them: of the files and the variables that pip reads, in its order.
+pub(crate) type Settings = BTreeMap<String, String>;
+
+const QUESTION: &str = "\
+import ast, json, subprocess, sys
+asked = [sys.executable, '-m', 'pip', 'config', 'list']
+listed = subprocess.run(asked, stdout=subprocess.PIPE, universal_newlines=True, check=True).stdout
+settings = {}
+for section in ('global.', 'install.', ':env:.'):
+    for line in listed.splitlines():
+        name, _, value = line.partition('=')
+        if name.startswith(section):
+            settings[name[len(section):]] = ast.literal_eval(value)
+print(json.dumps(settings))";
+
+/// Variables of uv that say where packages come from. Who sets one of them has told uv itself.
+const INDEXES: [&str; 4] = [
+    "UV_INDEX",
+    "UV_DEFAULT_INDEX",
+    "UV_INDEX_URL",
+    "UV_EXTRA_INDEX_URL",
+];
+
+/// Asks the pip of a Python; none if it has none.
+pub(crate) async fn settings(python: &Path) -> Option<Settings> {
+    let output = Command::new(python)
+        .args(["-c", QUESTION])
+        .stdin(Stdio::null())
+        .stderr(Stdio::null())
+        .output()
+        .await
+        .ok()?;
+    serde_json::from_slice(&output.stdout).ok()
+}
+
+/// What variables say alone.
+pub(crate) fn settings_of(variables: impl Iterator<Item = (String, String)>) -> Settings {
+    let named = variables.filter_map(|(name, value)| {
+        let name = name.strip_prefix("PIP_")?.to_lowercase().replace('_', "-");
+        Some((name, value))
+    });
+    named.collect()
+}
+
+/// Arguments and variables for `uv pip install`. `names_index`: the requirements say where packages come from, and pip
+/// would take them from nowhere else.
+pub(crate) fn for_uv(
+    settings: &Settings,
+    names_index: bool,
+    is_set: impl Fn(&str) -> bool,
+) -> (Vec<String>, BTreeMap<&'static str, String>) {
+    let value = |name: &str| settings.get(name).filter(|value| !value.is_empty());
+    let words = |name: &str| {
+        let words = value(name).map(|value| value.split_whitespace().map(str::to_owned));
+        words.into_iter().flatten().collect::<Vec<String>>()
+    };
+    let is_on = |name: &str| {
+        let value = value(name).map(|value| value.to_lowercase());
+        value.is_some_and(|value| ["1", "true", "yes", "on", "y", "t"].contains(&value.as_str()))
+    };
+    let mut arguments = Vec::new();
+    for (name, option) in [
+        ("constraint", "--constraint"),
+        ("no-binary", "--no-binary"),
+        ("only-binary", "--only-binary"),
+    ] {
+        for word in words(name) {
+            arguments.extend([option.to_owned(), word]);
+        }
+    }
+    // The best version of all indexes, as pip does: uv would stop at the first that knows the name.
+    let mut variables = vec![("UV_INDEX_STRATEGY", "unsafe-best-match".to_owned())];
+    if !names_index && !INDEXES.iter().any(|name| is_set(name)) {
+        if is_on("no-index") {
+            arguments.push("--no-index".to_owned());
+        } else {
+            variables.push(("UV_INDEX_URL", words("index-url").join(" ")));
+            variables.push(("UV_EXTRA_INDEX_URL", words("extra-index-url").join(" ")));
+        }
+    }
+    if is_on("pre") {
+        variables.push(("UV_PRERELEASE", "allow".to_owned()));
+    }
+    variables.push(("UV_FIND_LINKS", words("find-links").join(",")));
+    variables.push(("UV_INSECURE_HOST", words("trusted-host").join(" ")));
+    for (name, variable) in [
+        ("cert", "SSL_CERT_FILE"),
+        ("client-cert", "SSL_CLIENT_CERT"),
+        ("proxy", "ALL_PROXY"),
+        ("timeout", "UV_HTTP_TIMEOUT"),
+        ("default-timeout", "UV_HTTP_TIMEOUT"),
+    ] {
+        variables.push((variable, value(name).cloned().unwrap_or_default()));
+    }
+    let variables = variables
+        .into_iter()
+        .filter(|(name, value)| !value.is_empty() && !is_set(name));
+    (arguments, variables.collect())
+}
+
+/// What a pip is told by variables that reads none of the files.
+pub(crate) fn variables(settings: &Settings) -> BTreeMap<String, String> {
+    let named = settings.iter().map(|(name, value)| {
+        let name = name.to_uppercase().replace('-', "_");
+        (format!("PIP_{name}"), value.clone())
+    });
+    named.collect()
+}
+
+/// Variables for pip where it installs in place of uv, and uv is told where packages come from.
+pub(crate) fn in_place_of_uv(
+    variable: impl Fn(&str) -> Option<String>,
+) -> BTreeMap<&'static str, String> {
+    let urls = |names: [&str; 2]| -> Vec<String> {
+        let values = names.into_iter().filter_map(&variable);
+        let words = values.collect::<Vec<_>>().join(" ");
+        // An index may have a name: `company=https://packages.example/simple`.
+        let url = |word: &str| match word.split_once('=') {
+            Some((name, url)) if !name.contains("://") => url.to_owned(),
+            _ => word.to_owned(),
+        };
+        words.split_whitespace().map(url).collect()
+    };
+    let mut variables = BTreeMap::new();
+    if let Some(url) = urls(["UV_DEFAULT_INDEX", "UV_INDEX_URL"]).first() {
+        variables.insert("PIP_INDEX_URL", url.clone());
+    }
+    let more = urls(["UV_INDEX", "UV_EXTRA_INDEX_URL"]);
+    if !more.is_empty() {
+        variables.insert("PIP_EXTRA_INDEX_URL", more.join(" "));
+    }
+    variables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(settings: &[(&str, &str)], names_index: bool, set: &[&str]) -> String {
+        let variables = settings.iter().map(|(name, value)| {
+            let name = name.to_uppercase().replace('-', "_");
+            (format!("PIP_{name}"), (*value).to_owned())
+        });
+        let settings = settings_of(variables);
+        let (arguments, variables) = for_uv(&settings, names_index, |name| set.contains(&name));
+        let variables = variables
+            .iter()
+            .filter(|(name, _)| **name != "UV_INDEX_STRATEGY")
+            .map(|(name, value)| format!("{name}={value}"));
+        variables.chain(arguments).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn uv_takes_packages_from_where_pip_would() {
+        let company = ("index-url", "https://packages.example/simple");
+        let more = ("extra-index-url", "https://a.example\nhttps://b.example");
+        let indexes = "UV_EXTRA_INDEX_URL=https://a.example https://b.example \
+                       UV_INDEX_URL=https://packages.example/simple";
+        assert_eq!(of(&[company, more], false, &[]), indexes);
+        // What the requirements say counts alone, and so does what uv was told.
+        assert_eq!(of(&[company, more], true, &[]), "");
+        assert_eq!(of(&[company, more], false, &["UV_DEFAULT_INDEX"]), "");
+        let none = [company, ("no-index", "true"), ("find-links", "/a /b")];
+        assert_eq!(of(&none, false, &[]), "UV_FIND_LINKS=/a,/b --no-index");
+        let rest = [("only-binary", ":all:"), ("cert", "/ca.pem"), ("pre", "0")];
+        let expected = "SSL_CERT_FILE=/ca.pem --only-binary :all:";
+        assert_eq!(of(&rest, false, &[]), expected);
+        assert_eq!(of(&rest, false, &["SSL_CERT_FILE"]), "--only-binary :all:");
+    }
+
+    #[test]
+    fn pip_takes_packages_from_where_uv_would() {
+        let told = |variables: &[(&str, &str)]| {
+            let value = |name: &str| variables.iter().find(|(known, _)| *known == name);
+            let found = in_place_of_uv(|name| Some(value(name)?.1.to_owned()));
+            let found = found.iter().map(|(name, value)| format!("{name}={value}"));
+            found.collect::<Vec<_>>().join("; ")
+        };
+        let named = [
+            ("UV_INDEX", "own=https://a.example/?x=1 https://b.example"),
+            ("UV_DEFAULT_INDEX", "https://c.example"),
+            ("UV_INDEX_URL", "https://d.example"),
+        ];
+        assert_eq!(
+            told(&named),
+            "PIP_EXTRA_INDEX_URL=https://a.example/?x=1 https://b.example; PIP_INDEX_URL=https://c.example"
+        );
+        assert_eq!(told(&[]), "");
+    }
+}

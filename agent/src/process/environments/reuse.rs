@@ -1,0 +1,91 @@
+//! Starts the environment of a model with the packages that its training run has installed on this node.
+//!
+//! uv links packages from its cache. pip would download, unpack and compile them again.
+
+use super::install_sandbox;
+use super::installers::{self, MARKER, Order, Python};
+use crate::process::orphans;
+use sha2::{Digest, Sha256};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// In the folder of environments: an empty file `origins/ORIGIN/ENVIRONMENT` for each. Installers cannot write there.
+pub(crate) const FOLDER: &str = "origins";
+const SCRIPT: &str = include_str!("reuse.py");
+
+/// The folder that lists the environments with the same Python, user and indexes: among them, equal name and version mean
+/// the same package. None if that does not hold, as with a folder of wheels.
+fn origin(python: &Python, environment: &Path, order: Order<'_>) -> Option<PathBuf> {
+    let workload = &order.attempt.assignment.workload;
+    let options = order.requirements.references.options(Path::new(""));
+    if options.contains("--find-links") {
+        return None;
+    }
+    let user = order.held.map(|_| &workload.user);
+    let origin = serde_json::json!([
+        python.identity(),
+        workload.tenant,
+        user,
+        workload.package_indexes,
+        options
+    ]);
+    let name = hex::encode(&Sha256::digest(origin.to_string())[..16]);
+    Some(environment.with_file_name(FOLDER).join(name))
+}
+
+/// Offers the packages of an environment to later ones.
+pub(crate) fn register(python: &Python, environment: &Path, order: Order<'_>) -> io::Result<()> {
+    let Some(origin) = origin(python, environment, order) else {
+        return Ok(());
+    };
+    fs::create_dir_all(&origin)?;
+    fs::write(origin.join(environment.file_name().unwrap_or_default()), "")
+}
+
+/// Links the pinned packages and their dependencies into an empty environment. After an error it has to be created again.
+pub(crate) async fn seed(
+    python: &Python,
+    environment: &Path,
+    order: Order<'_>,
+) -> Result<(), String> {
+    let Order {
+        attempt,
+        requirements,
+        ..
+    } = order;
+    // Models arrive as a list of files. Other runs expect the newest versions of unpinned dependencies.
+    let has_files = !attempt.assignment.workload.files_sha256.is_empty();
+    // pip does not check the hashes of packages that are already installed.
+    let file = requirements
+        .file
+        .as_ref()
+        .filter(|_| has_files && !requirements.references.has_hashes);
+    let (Some(file), Some(origin)) = (file, origin(python, environment, order)) else {
+        return Ok(());
+    };
+    let entries = fs::read_dir(origin).into_iter().flatten().flatten();
+    let mut sources: Vec<_> = entries
+        .map(|entry| environment.with_file_name(entry.file_name()))
+        .filter_map(|source| {
+            Some((
+                fs::metadata(source.join(MARKER)).ok()?.modified().ok()?,
+                source,
+            ))
+        })
+        .collect();
+    if sources.is_empty() {
+        return Ok(());
+    }
+    sources.sort();
+    let program = environment.join("bin/python");
+    let command = install_sandbox::command(order.held, &program, &attempt.folder, environment);
+    let mut command = command.map_err(|error| error.to_string())?;
+    command.env(orphans::INSTALLS_INTO, environment);
+    command
+        .args(["-I", "-c", SCRIPT])
+        .arg(file)
+        .arg(&python.packages);
+    command.args(sources.into_iter().rev().map(|(_, source)| source));
+    let outcome = installers::run(command, &attempt.folder.join("reuse.log")).await;
+    outcome.map_err(|failure| failure.message)?
+}

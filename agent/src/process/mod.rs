@@ -1,0 +1,347 @@
+//! The process runtime: a process group on this node, started by the launcher.
+//!
+//! Runs share one user of the machine. What of its files each may open is [`account`]'s; beyond that and limits nothing
+//! keeps them apart, and what is in force is said for each allocation. Real isolation is the docker runtime's.
+
+mod account;
+mod cgroup;
+mod environments;
+pub(crate) mod exec;
+pub(crate) mod launcher_client;
+mod orphans;
+
+use crate::critical_task::vital;
+use crate::launcher::{Running, StartRequest};
+use crate::sandbox::{Confinement, Means};
+pub use account::Account;
+use agent_core::{Assignment, Key, Observation, Signal};
+use agent_runtime::attempt::{Attempt, LaunchFailure, secrets};
+use agent_runtime::exec::{Program, Visit};
+use agent_runtime::{NodeContext, Places, Progress, Runtime, command, mps};
+use cgroup::ControlGroups;
+pub use environments::{Environment, Environments, Held};
+use exec::beside;
+use futures::future::BoxFuture;
+use launcher_client::{Command, Connection, ProcessSettings};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{mpsc, oneshot};
+
+/// Variables of the agent's own environment that a workload sees. Everything else stays here: the agent
+/// may hold tokens.
+const PASSED_ON: &[&str] = &[
+    "PATH",
+    "USER",
+    "LOGNAME",
+    "SHELL",
+    "LANG",
+    "LC_ALL",
+    "LC_CTYPE",
+    "TZ",
+    "TMPDIR",
+    "LD_LIBRARY_PATH",
+    "CUDA_HOME",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "REQUESTS_CA_BUNDLE",
+    "PIP_CERT",
+    "PIP_EXTRA_INDEX_URL",
+    "PIP_FIND_LINKS",
+    "PIP_INDEX_URL",
+    "PIP_NO_INDEX",
+    "PIP_TRUSTED_HOST",
+    "UV_DEFAULT_INDEX",
+    "UV_EXTRA_INDEX_URL",
+    "UV_INDEX_URL",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
+];
+
+/// Of a run whose node's settings say so, or whose launcher is older than the rules.
+const UNCONFINED: &str = "files: all that the agent's user may open";
+
+/// Runs workloads as processes of this node.
+#[derive(Debug)]
+pub struct ProcessRuntime {
+    context: Arc<NodeContext>,
+    environments: Arc<Environments>,
+    account: Arc<Account>,
+    control_groups: ControlGroups,
+    passed_on: BTreeMap<String, String>,
+    /// Virtual environment of attempts that are prepared and not started yet.
+    prepared: Mutex<BTreeMap<Key, Environment>>,
+    commands: mpsc::UnboundedSender<Command>,
+    /// Set when the first workload with code has had the SDK compiled.
+    sdk_compiled: tokio::sync::OnceCell<()>,
+    live: Arc<Mutex<BTreeMap<Key, Running>>>,
+}
+
+impl ProcessRuntime {
+    /// Opens the runtime; the launcher is started when first needed.
+    pub fn open(
+        context: Arc<NodeContext>,
+        environments: Arc<Environments>,
+        account: Account,
+        settings: ProcessSettings,
+    ) -> io::Result<Arc<Self>> {
+        std::fs::create_dir_all(&settings.folder)?;
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let control_groups = ControlGroups::detect(&settings.folder);
+        let live = Arc::new(Mutex::new(BTreeMap::new()));
+        let connection = Connection::new(
+            settings,
+            context.events.clone(),
+            control_groups.clone(),
+            Arc::clone(&live),
+        );
+        tokio::spawn(vital("launcher's connection", connection.run(receiver)));
+        let mut passed_on: BTreeMap<String, String> = PASSED_ON
+            .iter()
+            .filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
+            .filter(|(name, value)| !has_password(name, value))
+            .collect();
+        // Where a machine has python3 only, "python" still means it; last, so that it hides nothing.
+        let path = passed_on.entry("PATH".to_owned()).or_insert_with(|| {
+            "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned()
+        });
+        path.push(':');
+        path.push_str(&environments.fallback_programs().display().to_string());
+        let node = Arc::clone(&environments);
+        tokio::spawn(async move { node.warm_up().await });
+        Ok(Arc::new(Self {
+            context,
+            environments,
+            account: Arc::new(account),
+            control_groups,
+            passed_on,
+            prepared: Mutex::new(BTreeMap::new()),
+            sdk_compiled: tokio::sync::OnceCell::new(),
+            commands,
+            live,
+        }))
+    }
+
+    fn prepared(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Environment>> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn live(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Running>> {
+        self.live.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn prepare_all(
+        &self,
+        attempt: &Arc<Attempt>,
+        progress: &Progress,
+    ) -> Result<(), LaunchFailure> {
+        let workload = &attempt.assignment.workload;
+        if workload.command.first().is_none_or(String::is_empty) {
+            return Err(LaunchFailure::user("the command is empty"));
+        }
+        self.context.lay_out(attempt, progress).await?;
+        working_folder(attempt)?;
+        self.account.lay_out(attempt)?;
+        if let Some(mps) = &self.context.mps
+            && let Err(why) = mps.hold(attempt).await
+        {
+            tracing::warn!(run = %attempt.key(), why, "MPS does not hold it: it is watched alone");
+        }
+        // A bare command starts within milliseconds, and does not wait for work that only Python code needs.
+        let has_code = !workload.source_sha256.is_empty()
+            || !workload.files_sha256.is_empty()
+            || attempt.is_of_pipeline();
+        let compile_sdk = async {
+            if has_code {
+                let compile = || crate::sdk::compile(&self.context.sdk, self.account.python());
+                self.sdk_compiled.get_or_init(compile).await;
+            }
+        };
+        let held = self.account.installer(attempt, &self.passed_on);
+        let environment = self.environments.ensure(attempt, held.as_ref(), progress);
+        let (environment, ()) = tokio::join!(environment, compile_sdk);
+        if let Some(environment) = environment? {
+            if has_code && !workload.serves {
+                let (environment, attempt) = (environment.clone(), Arc::clone(attempt));
+                let record = move || environment.installed().record(&attempt);
+                let _ = tokio::task::spawn_blocking(record).await;
+            }
+            self.prepared().insert(attempt.key(), environment);
+        }
+        Ok(())
+    }
+
+    fn request(&self, attempt: &Attempt) -> Result<StartRequest, LaunchFailure> {
+        let key = attempt.key();
+        let working_folder = working_folder(attempt)?;
+        let mut variables = self.passed_on.clone();
+        variables.extend(self.account.variables(attempt));
+        let environment = self.prepared().remove(&key);
+        if let Some(environment) = &environment {
+            // The other's packages are among those that are shared.
+            let base = environment.user_base().display().to_string();
+            variables.insert("PYTHONUSERBASE".to_owned(), base);
+        }
+        let socket = attempt.socket();
+        let secrets = secrets::folder(attempt);
+        let places = Places {
+            work: &attempt.work(),
+            spool: &attempt.spool(),
+            sdk: &self.context.sdk,
+            socket: socket.as_deref(),
+            secrets: secrets.as_deref(),
+            link: self.context.link.as_deref(),
+            master: None,
+            coordinators: &self.account.coordinators(),
+        };
+        variables.extend(self.context.environment(attempt, places, &self.passed_on));
+        variables.extend(mps::variables(attempt));
+        if let Some(environment) = environment {
+            environment.activate(&mut variables);
+        }
+        Ok(StartRequest {
+            name: key.to_string(),
+            folder: attempt.folder.clone(),
+            command: command::patient(&attempt.assignment.workload).into_owned(),
+            working_folder,
+            environment: variables.into_iter().collect(),
+            control_groups: self.control_groups.create(&attempt.assignment)?,
+            files: self.account.files(attempt),
+        })
+    }
+}
+
+/// Whether a variable says where packages come from, and with which password they are had.
+fn has_password(name: &str, value: &str) -> bool {
+    (name.starts_with("PIP_") || name.starts_with("UV_")) && value.contains('@')
+}
+
+/// The folder a command starts in; it must be within the package.
+fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
+    let asked = &attempt.assignment.workload.working_folder;
+    if asked.is_empty() || asked == "." {
+        return Ok(attempt.work());
+    }
+    let inside = Path::new(asked).components().all(|part| {
+        matches!(
+            part,
+            std::path::Component::Normal(_) | std::path::Component::CurDir
+        )
+    });
+    let folder = attempt.work().join(asked);
+    if !inside || !folder.is_dir() {
+        return Err(LaunchFailure::user(format!(
+            "the working folder {asked:?} is not a folder of the package"
+        )));
+    }
+    Ok(folder)
+}
+
+impl Runtime for ProcessRuntime {
+    fn name(&self) -> &'static str {
+        "process"
+    }
+
+    fn adopt(
+        &self,
+        attempts: Vec<Arc<Attempt>>,
+    ) -> BoxFuture<'_, Result<Vec<(Key, Observation)>, LaunchFailure>> {
+        Box::pin(async move {
+            let nothing = attempts.is_empty();
+            let (answer, found) = oneshot::channel();
+            let _ = self.commands.send(Command::Adopt(attempts, answer));
+            if nothing {
+                // Sent all the same: it warms the launcher up before the first run comes.
+                return Ok(Vec::new());
+            }
+            found
+                .await
+                .map_err(|_| LaunchFailure::node("the launcher's connection has ended"))
+        })
+    }
+
+    fn prepare(
+        self: Arc<Self>,
+        attempt: Arc<Attempt>,
+        progress: Progress,
+    ) -> BoxFuture<'static, Result<(), LaunchFailure>> {
+        Box::pin(async move { self.prepare_all(&attempt, &progress).await })
+    }
+
+    fn start(&self, attempt: Arc<Attempt>) {
+        match self.request(&attempt) {
+            Ok(request) => {
+                let _ = self
+                    .commands
+                    .send(Command::Start(attempt, Box::new(request)));
+            }
+            Err(failure) => {
+                let _ = self.context.events.send(agent_runtime::RuntimeEvent {
+                    key: attempt.key(),
+                    observation: Observation::LaunchFailed {
+                        message: failure.message,
+                        node_fault: failure.node_fault,
+                    },
+                });
+            }
+        }
+    }
+
+    fn signal(&self, key: Key, signal: Signal) {
+        let _ = self.commands.send(Command::Signal(key, signal));
+    }
+
+    fn start_beside(
+        &self,
+        attempt: Arc<Attempt>,
+        program: Program,
+    ) -> BoxFuture<'static, Result<Visit, String>> {
+        let key = attempt.key();
+        let first = self.live().get(&key).cloned();
+        let groups = self.control_groups.files(key);
+        let files = self.account.files(&attempt);
+        Box::pin(async move {
+            let first = first.ok_or("the run has no process here")?;
+            let folder = working_folder(&attempt).map_err(|failure| failure.message)?;
+            let confinement =
+                Confinement::beside(first.process, files.as_ref().zip(first.confined_by));
+            let confinement = confinement
+                .map_err(|error| format!("it cannot be kept to what the run may open: {error}"))?;
+            beside(first.process, &folder, &groups, confinement, &program)
+        })
+    }
+
+    fn forget(&self, key: Key) {
+        self.prepared().remove(&key);
+        self.control_groups.remove(key);
+    }
+
+    fn enforcement(&self, assignment: &Assignment) -> String {
+        let devices = match assignment.devices.first() {
+            None => "no devices: CUDA_VISIBLE_DEVICES is empty",
+            Some(device) if device.simulated => "devices: simulated, nothing to enforce",
+            Some(_) => {
+                "devices: CUDA_VISIBLE_DEVICES only, a workload that sets it anew sees the others"
+            }
+        };
+        let confined_by = self
+            .live()
+            .get(&assignment.key)
+            .and_then(|live| live.confined_by);
+        let files = confined_by.map_or(UNCONFINED, Means::enforcement);
+        let limits = self.control_groups.enforcement(assignment);
+        format!("{devices}; {limits}; {files}")
+    }
+
+    fn processes(&self) -> Vec<(Key, u32)> {
+        let live = self.live();
+        live.iter()
+            .map(|(key, live)| (*key, live.process))
+            .collect()
+    }
+}

@@ -1,0 +1,104 @@
+//! The Python SDK that this binary carries, unpacked once for each content.
+
+use agent_host::subprocess;
+use sha2::{Digest, Sha256};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+mod embedded {
+    include!(concat!(env!("OUT_DIR"), "/sdk_files.rs"));
+}
+
+/// The embedded files: path within the SDK, content.
+pub fn files() -> &'static [(&'static str, &'static [u8])] {
+    embedded::FILES
+}
+
+/// Unpacks the SDK beneath `folder` unless it is there; the folder to put on PYTHONPATH.
+pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
+    let mut hasher = Sha256::new();
+    for (name, content) in files() {
+        hasher.update((name.len() as u64).to_le_bytes());
+        hasher.update(name);
+        hasher.update((content.len() as u64).to_le_bytes());
+        hasher.update(content);
+    }
+    let hash = hex::encode(hasher.finalize());
+    let target = folder.join(&hash[..16]);
+    let is_there = |(name, content): &(&str, &[u8])| {
+        fs::read(target.join(name)).is_ok_and(|found| found == *content)
+    };
+    if target.is_dir() {
+        if files().iter().all(is_there) {
+            return Ok(target);
+        }
+        // A power cut has left it so. To wait for the disk when it is made would not do: a busy one may take longer
+        // than the node's lease.
+        fs::remove_dir_all(&target)?;
+    }
+    // By rename, so that others see it whole.
+    let temporary = folder.join(format!("{}.{}", &hash[..16], std::process::id()));
+    for (name, content) in files() {
+        let path = temporary.join(name);
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent)?;
+        }
+        fs::write(path, content)?;
+    }
+    fs::create_dir_all(&temporary)?;
+    match fs::rename(&temporary, &target) {
+        Ok(()) => Ok(target),
+        // Another process of this machine was faster.
+        Err(_) if target.is_dir() => {
+            fs::remove_dir_all(&temporary)?;
+            Ok(target)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Writes the bytecode of the start-up hook and of the modules that workloads import. Runs may not write into the
+/// SDK's folder, and compiling them takes longer than all else in the start of a short step.
+pub async fn compile(folder: &Path, python: &Path) {
+    let package = folder.join("engineersofai_platform");
+    let mut command = tokio::process::Command::new(python);
+    command.args(["-I", "-S", "-m", "compileall", "-q", "-l"]);
+    command.arg(package.join("pipelines")).arg(&package);
+    command.arg(package.join("server")).arg(folder);
+    if let Err(error) = subprocess::ask(&mut command, "").await {
+        tracing::debug!(%error, "the SDK stays without bytecode");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_module_of_the_sdk_is_embedded() {
+        let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sdk/python");
+        let mut paths = vec![sdk.join("engineersofai_platform")];
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                let entries = fs::read_dir(path).unwrap();
+                paths.extend(entries.map(|entry| entry.unwrap().path()));
+            } else if path.extension().is_some_and(|ending| ending == "py") {
+                assert!(
+                    files().iter().any(|(name, _)| sdk.join(name) == path),
+                    "{} is new; embed it with: touch agent/build.rs",
+                    path.display()
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn what_a_power_cut_has_emptied_is_unpacked_anew() {
+        let folder = tempfile::tempdir().unwrap();
+        let sdk = unpack(folder.path()).unwrap();
+        let (name, content) = files()[0];
+        fs::write(sdk.join(name), b"").unwrap();
+        assert_eq!(unpack(folder.path()).unwrap(), sdk);
+        assert_eq!(fs::read(sdk.join(name)).unwrap(), content);
+    }
+}

@@ -1,0 +1,55 @@
+//! The node's lease on disk, where the next agent finds it.
+
+use agent_core::Lease;
+use agent_host::clock;
+use std::path::Path;
+use std::time::Duration;
+
+pub(crate) const STANDING: &str = "lease.json";
+/// For an agent that cannot read how long its lease holds: so soon a coordinator that is there has renewed it.
+const UNKNOWN_LEASE: Duration = Duration::from_secs(10);
+
+/// What the agent keeps about its coordinator, in `lease.json`.
+#[derive(Debug, Default, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Standing {
+    pub(super) boot_id: String,
+    pub(super) session_epoch: u64,
+    pub(super) lease: Option<Lease>,
+}
+
+impl Standing {
+    pub(super) fn read(folder: &Path, boot_id: &str) -> Self {
+        let path = folder.join(STANDING);
+        // An empty one is what a crash of the machine leaves, which has ended all that a lease could fence.
+        let bytes = match std::fs::read(&path) {
+            Ok(bytes) if !bytes.is_empty() => bytes,
+            _ => return Self::default(),
+        };
+        serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+            tracing::error!(path = %path.display(), %error, "the disk has damaged the node's lease: unless a coordinator answers within {UNKNOWN_LEASE:?}, what runs here is stopped, for it may have been started elsewhere");
+            let length_us = UNKNOWN_LEASE.as_micros() as u64;
+            let end_us = clock::now().boottime_us.saturating_add(length_us);
+            Self {
+                boot_id: boot_id.to_owned(),
+                session_epoch: 0,
+                lease: Some(Lease { length_us, end_us }),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_lease_is_none_for_ever_but_a_short_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let read = || Standing::read(folder.path(), "b");
+        assert_eq!(read(), Standing::default());
+        std::fs::write(folder.path().join(STANDING), "{\"boot_id\":\"b\",\"sess").unwrap();
+        let lease = read().lease.unwrap();
+        assert!(lease.end_us <= clock::now().boottime_us + lease.length_us);
+        assert_eq!(lease.length_us, 10_000_000);
+    }
+}

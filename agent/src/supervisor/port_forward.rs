@@ -1,0 +1,201 @@
+//! A port of a member, reached from where its own programs would reach it.
+//!
+//! A notebook listens on the loopback of its container; so the connection is made in the network of the member's first
+//! process. Where that is the node's own, only what the member itself, or a visitor of it, listens on may be reached.
+
+use agent_host::processes;
+use agent_runtime::exec::{Ending, Visit, output, unbroken};
+use agent_telemetry::ownership::own_by_descent;
+use futures::StreamExt;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+use tokio_util::io::ReaderStream;
+
+/// Of a connection that does not leave the machine.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
+/// `TCP_LISTEN` of the kernel's `tcp_states.h`, as `/proc/net/tcp` writes it.
+const LISTENS: &str = "0A";
+
+pub(crate) async fn reach(processes: BTreeSet<u32>, port: u16) -> Result<Visit, String> {
+    let (answer, answered) = tokio::sync::oneshot::channel();
+    // A thread that has gone into another network does not come back: it ends with its one connection made.
+    let spawned = std::thread::Builder::new()
+        .name("visit".to_owned())
+        .spawn(move || {
+            let _ = answer.send(connect(&processes, port));
+        });
+    spawned.map_err(|error| format!("no thread for it: {error}"))?;
+    let stream = answered
+        .await
+        .map_err(|_| "the connection was given up".to_owned())??;
+    let stream = tokio::net::TcpStream::from_std(stream).map_err(|error| error.to_string())?;
+    let (reader, writer) = stream.into_split();
+    let pieces = ReaderStream::with_capacity(reader, 64 * 1024);
+    Ok(Visit {
+        input: Box::pin(writer),
+        output: unbroken(pieces).map(output).boxed(),
+        resize: Box::new(|_| ()),
+        process: None,
+        _end: Ending::without(),
+    })
+}
+
+fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
+    let process = processes.first().ok_or("the run has no process here")?;
+    let network = |of: &str| format!("/proc/{of}/ns/net");
+    let theirs = File::open(network(&process.to_string()))
+        .map_err(|error| format!("its network cannot be entered: {error}"))?;
+    let inode = |file: &File| file.metadata().map(|about| about.ino()).ok();
+    let is_ours = File::open(network("self")).is_ok_and(|own| inode(&own) == inode(&theirs));
+    let addresses = if is_ours {
+        // Another of the node's programs may have the same port at another address.
+        let listener = listener_of(processes, port);
+        vec![listener.ok_or_else(|| format!("the run does not listen on port {port}"))?]
+    } else {
+        move_into_link_name_space(theirs.as_fd(), Some(LinkNameSpaceType::Network)).map_err(
+            |error| format!("its network cannot be entered: {error}; the agent has to run as root"),
+        )?;
+        vec![
+            SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
+            SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
+        ]
+    };
+    let mut refused = io::Error::other("no address");
+    for address in addresses {
+        match TcpStream::connect_timeout(&address, CONNECTED_WITHIN) {
+            Ok(stream) => {
+                stream
+                    .set_nonblocking(true)
+                    .map_err(|error| error.to_string())?;
+                let _ = stream.set_nodelay(true);
+                return Ok(stream);
+            }
+            Err(error) => refused = error,
+        }
+    }
+    Err(format!(
+        "nothing answers on port {port} of the run: {refused}"
+    ))
+}
+
+/// Where one of these processes, or what they have started, listens on a port of this machine.
+fn listener_of(roots: &BTreeSet<u32>, port: u16) -> Option<SocketAddr> {
+    let listeners: Vec<Listener> = ["/proc/net/tcp", "/proc/net/tcp6"]
+        .into_iter()
+        .filter_map(|table| fs::read_to_string(table).ok())
+        .flat_map(|table| listeners(&table, port))
+        .collect();
+    processes::all().find_map(|(process, folder)| {
+        let held = held_by(&folder, &listeners)?;
+        let number = process.as_raw_pid().cast_unsigned();
+        own_by_descent(number, roots).then_some(held.address)
+    })
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Listener {
+    /// By which it is reached.
+    address: SocketAddr,
+    /// Of its socket.
+    inode: String,
+}
+
+/// What listens on a port, of a table as `/proc/net/tcp` has it.
+fn listeners(table: &str, port: u16) -> Vec<Listener> {
+    let lines = table.lines().skip(1);
+    let listening = lines.filter_map(|line| {
+        let mut fields = line.split_ascii_whitespace();
+        let (local, state) = (fields.nth(1)?, fields.nth(1)?);
+        let inode = fields.nth(5)?.to_owned();
+        let address = address(local).filter(|address| address.port() == port)?;
+        (state == LISTENS).then_some(Listener { address, inode })
+    });
+    listening.collect()
+}
+
+/// The kernel writes an address as numbers of 32 bits in the machine's own order; none at all is every one.
+fn address(local: &str) -> Option<SocketAddr> {
+    let (address, port) = local.split_once(':')?;
+    let port = u16::from_str_radix(port, 16).ok()?;
+    let mut bytes = Vec::new();
+    for start in (0..address.len()).step_by(8) {
+        let word = u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    let address = match bytes.len() {
+        4 => IpAddr::from(<[u8; 4]>::try_from(bytes).ok()?),
+        _ => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
+    };
+    let reached_by = match address {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        one => one,
+    };
+    Some(SocketAddr::new(reached_by, port))
+}
+
+/// `process`: its folder in `/proc`.
+fn held_by<'a>(process: &Path, listeners: &'a [Listener]) -> Option<&'a Listener> {
+    let files = fs::read_dir(process.join("fd")).ok()?;
+    files.flatten().find_map(|file| {
+        let target = fs::read_link(file.path()).ok()?;
+        let inode = target
+            .to_str()?
+            .strip_prefix("socket:[")?
+            .strip_suffix(']')?;
+        listeners.iter().find(|known| known.inode == inode)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_is_known_by_its_port_and_state_and_reached_by_its_own_address() {
+        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
+            \x20  0: 0200007F:22B8 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1\n\
+            \x20  1: 0200007F:22B8 0100007F:C001 01 00000000:00000000 00:00000000 00000000     0        0 4712 1\n\
+            \x20  2: 00000000:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4713 1\n\
+            \x20  3: 00000000000000000000000000000000:1F90 00000000000000000000000000000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4714 1\n";
+        let found = |port| {
+            let mut found = listeners(table, port).into_iter();
+            let one = found.next().map(|one| (one.address.to_string(), one.inode));
+            assert_eq!(found.next(), None);
+            one
+        };
+        let listener = |address: &str, inode: &str| Some((address.to_owned(), inode.to_owned()));
+        assert_eq!(found(8888), listener("127.0.0.2:8888", "4711"));
+        assert_eq!(found(22), listener("127.0.0.1:22", "4713"));
+        assert_eq!(found(8080), listener("[::1]:8080", "4714"));
+        assert_eq!(found(80), None);
+    }
+
+    #[test]
+    fn a_port_is_the_members_only_where_one_of_its_processes_listens() {
+        let listener = std::net::TcpListener::bind("127.0.0.3:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let own = std::process::id();
+        assert_eq!(
+            listener_of(&BTreeSet::from([own]), address.port()),
+            Some(address)
+        );
+        let mut other = std::process::Command::new("sleep")
+            .arg("100")
+            .spawn()
+            .unwrap();
+        assert_eq!(
+            listener_of(&BTreeSet::from([other.id()]), address.port()),
+            None
+        );
+        other.kill().unwrap();
+        other.wait().unwrap();
+    }
+}

@@ -1,0 +1,126 @@
+//! Preparations: each is written down, then made beside the loop, and ends with a word to it.
+
+use super::event::Event;
+use crate::session::transfer::Transfer;
+use crate::{checkpoints, outputs};
+use agent_core::Key;
+use agent_host::tree::blocking;
+use agent_runtime::attempt::{Attempt, LaunchFailure, records};
+use agent_runtime::{Progress, Runtime, RuntimeEvents};
+use futures::FutureExt as _;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+
+pub(super) type Batch = Vec<(Arc<Attempt>, Arc<dyn Runtime>)>;
+
+/// What a preparation needs of the agent.
+#[derive(Debug, Clone)]
+pub(super) struct Preparing {
+    pub(super) boot_id: String,
+    pub(super) events: mpsc::UnboundedSender<Event>,
+    pub(super) progress: RuntimeEvents,
+    pub(super) transfer: Transfer,
+}
+
+impl Preparing {
+    /// Begins a batch; answers those that take time worth cancelling. The others, which need no package, no
+    /// files and no requirements, are done with at the first poll and cost no task of their own.
+    pub(super) fn begin(self, batch: Batch) -> Vec<(Key, AbortHandle)> {
+        let (plain, rest): (Batch, Batch) = batch
+            .into_iter()
+            .partition(|(attempt, _)| is_plain(attempt));
+        if !plain.is_empty() {
+            tokio::spawn(self.clone().prepare(plain));
+        }
+        let begin = |one: (Arc<Attempt>, Arc<dyn Runtime>)| {
+            let key = one.0.key();
+            let preparation = tokio::spawn(self.clone().prepare(vec![one]));
+            (key, preparation.abort_handle())
+        };
+        rest.into_iter().map(begin).collect()
+    }
+
+    async fn prepare(self, batch: Batch) {
+        for (attempt, runtime) in self.record(batch).await {
+            let key = attempt.key();
+            let progress = Progress::new(key, self.progress.clone());
+            let outcome = AssertUnwindSafe(self.prepare_one(attempt, runtime, progress))
+                .catch_unwind()
+                .await
+                .unwrap_or_else(|_| {
+                    // One package must not end the agent each time that it is tried anew.
+                    Err(LaunchFailure::node(
+                        "the agent failed to prepare it by a defect of its own; its log says more",
+                    ))
+                });
+            let _ = self.events.send(Event::Prepared { key, outcome });
+        }
+    }
+
+    async fn prepare_one(
+        &self,
+        attempt: Arc<Attempt>,
+        runtime: Arc<dyn Runtime>,
+        progress: Progress,
+    ) -> Result<(), LaunchFailure> {
+        runtime
+            .prepare(Arc::clone(&attempt), progress.clone())
+            .await?;
+        if is_plain(&attempt) || !attempt.saves_work() {
+            return Ok(());
+        }
+        // Last, so that the previous attempt uploads while this one installs, and installers' files are not outputs.
+        let restored = checkpoints::restore(&attempt, &self.transfer, &progress).await?;
+        let folder = attempt.folder.clone();
+        let recorded = blocking(move || {
+            checkpoints::record_start(&attempt, &restored)?;
+            outputs::record_baseline(&attempt, &restored)
+        });
+        recorded
+            .await
+            .map_err(|error| agent_runtime::attempt::storage_failure(&folder, &error))
+    }
+
+    /// Writes the assignments down on one thread; those that could not be are failed, as the node's fault.
+    async fn record(&self, batch: Batch) -> Batch {
+        let boot_id = self.boot_id.clone();
+        let recorded = tokio::task::spawn_blocking(move || {
+            let mut good = Vec::with_capacity(batch.len());
+            let mut bad = Vec::new();
+            for (attempt, runtime) in batch {
+                match records::record(&attempt, &boot_id) {
+                    Ok(()) => good.push((attempt, runtime)),
+                    Err(error) => bad.push((
+                        attempt.key(),
+                        agent_runtime::attempt::storage_failure(&attempt.folder, &error),
+                    )),
+                }
+            }
+            (good, bad)
+        })
+        .await;
+        let Ok((good, bad)) = recorded else {
+            return Vec::new();
+        };
+        for (key, failure) in bad {
+            let _ = self.events.send(Event::Prepared {
+                key,
+                outcome: Err(failure),
+            });
+        }
+        good
+    }
+}
+
+/// Whether preparing it takes no time worth cancelling.
+fn is_plain(attempt: &Attempt) -> bool {
+    let workload = &attempt.assignment.workload;
+    workload.image.is_empty()
+        && workload.source_sha256.is_empty()
+        && workload.files_sha256.is_empty()
+        && workload.requirements_path.is_empty()
+        && workload.launch.is_default()
+        && !checkpoints::is_resumed(attempt)
+}

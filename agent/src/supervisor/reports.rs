@@ -1,0 +1,158 @@
+//! What the loop tells the coordinator: all that it holds when they meet, and then what changes.
+
+use super::activity::Fingerprint;
+use super::event::Event;
+use super::state::Supervisor;
+use crate::session::convert;
+use agent_core::{Key, MemberReport, State};
+use agent_host::clock;
+use agent_runtime::attempt::Attempt;
+use platform_proto::agent as wire;
+use platform_proto::agent::agent_message::Message as Up;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+impl Supervisor {
+    pub(super) fn hello(&mut self) -> wire::Hello {
+        self.hello_is_true = true;
+        self.devices.told_images = None;
+        let held = self.core.hello();
+        // The new session reports these ends again, and the coordinator then waits for their uploads. The message that the
+        // uploads are complete may have been lost with the previous session, or have gone to another leader.
+        let ended = held.iter().filter(|report| report.state == State::Ended);
+        let uploaded = ended.filter(|report| !self.unsent.contains(&report.key));
+        self.drained.extend(uploaded.map(|report| report.key));
+        let held = held
+            .into_iter()
+            .map(|report| self.to_wire(report))
+            .collect();
+        let telemetry = &self.parts.telemetry;
+        let config = &self.parts.config;
+        wire::Hello {
+            node: config.node.clone(),
+            pool: config.pool.clone(),
+            boot_id: self.parts.host.boot_id.clone(),
+            agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+            protocol_version: platform_proto::AGENT_PROTOCOL_VERSION,
+            devices: telemetry
+                .devices()
+                .into_iter()
+                .map(convert::device)
+                .collect(),
+            cpu_milli: config.cpu_milli.unwrap_or(self.parts.host.cpu_milli),
+            memory_mib: config.memory_mib.unwrap_or(self.parts.host.memory_mib),
+            held,
+            runtimes: self
+                .parts
+                .runtimes
+                .iter()
+                // What it was given as a process goes on, and nothing new comes.
+                .filter(|runtime| !config.containers_only || runtime.name() != "process")
+                .map(|runtime| runtime.name().to_owned())
+                .collect(),
+            operating_system: self.parts.host.operating_system.clone(),
+            driver_version: telemetry.driver_version(),
+            rack: config.rack.clone().unwrap_or_default(),
+            address: self
+                .parts
+                .address
+                .map_or_else(String::new, |address| address.to_string()),
+            gang_address: self
+                .parts
+                .runtimes
+                .iter()
+                .find_map(|runtime| runtime.gang_address())
+                .map_or_else(String::new, |address| address.to_string()),
+            session_epoch: self.core.session_epoch(),
+            feature_level: agent_core::FEATURE_LEVEL,
+            unsent: Some(wire::Unsent {
+                members: self
+                    .unsent
+                    .iter()
+                    .copied()
+                    .map(convert::key_to_wire)
+                    .collect(),
+            }),
+        }
+    }
+
+    pub(super) fn beat(&self) {
+        if let Some(outbound) = &self.outbound {
+            outbound.send(Up::Heartbeat(wire::Heartbeat {
+                sent_boottime_us: clock::now().boottime_us,
+            }));
+        }
+    }
+
+    pub(super) fn report(&mut self) {
+        if self.outbound.is_none() {
+            return;
+        }
+        while let Some((sequence, members)) = self.core.next_report(clock::now()) {
+            let members = members
+                .into_iter()
+                .map(|report| self.to_wire(report))
+                .collect();
+            if let Some(outbound) = &self.outbound {
+                outbound.send(Up::Report(wire::Report { sequence, members }));
+            }
+        }
+    }
+
+    /// Says which ended members have everything stored; without a session it waits for the next.
+    pub(super) fn tell_drained(&mut self) {
+        if let Some(outbound) = &self.outbound {
+            for key in std::mem::take(&mut self.drained) {
+                outbound.send(Up::Drained(wire::Drained {
+                    key: Some(convert::key_to_wire(key)),
+                }));
+            }
+        }
+    }
+
+    fn to_wire(&self, mut report: MemberReport) -> wire::MemberReport {
+        if report.state != State::Ended {
+            let taken_us = self
+                .core
+                .assignment(report.key)
+                .and_then(|one| one.taken_us);
+            let now_us = clock::now().boottime_us;
+            report.held_us = taken_us.map(|taken_us| now_us.saturating_sub(taken_us));
+        }
+        let enforcement = match (report.state, self.core.assignment(report.key)) {
+            (State::Running, Some(assignment)) => {
+                let runtime = self.runtime(!assignment.workload.image.is_empty());
+                let own = runtime.map(|runtime| runtime.enforcement(assignment));
+                let parts = [self.cap_enforcement(assignment), own];
+                parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+            }
+            _ => String::new(),
+        };
+        convert::report(report, enforcement)
+    }
+
+    pub(super) fn report_activity(&mut self, polled: BTreeMap<Key, Fingerprint>) {
+        let activity = self.activities.record(polled);
+        if let Some(outbound) = &self.outbound {
+            outbound.send(Up::Activity(activity));
+        }
+    }
+
+    pub(super) fn poll_activity(&mut self) {
+        let running: BTreeSet<Key> = self.processes().into_iter().map(|(key, _)| key).collect();
+        let watched = self
+            .live_attempts()
+            .filter(|attempt| attempt.saves_work() && running.contains(&attempt.key()));
+        let watched: Vec<Arc<Attempt>> = watched.cloned().collect();
+        if watched.is_empty() || std::mem::replace(&mut self.activities.is_polling, true) {
+            return;
+        }
+        let events = self.parts.events.clone();
+        tokio::task::spawn_blocking(move || {
+            let polled = watched
+                .iter()
+                .map(|attempt| (attempt.key(), Fingerprint::of(attempt)));
+            let _ = events.send(Event::ActivityPolled(polled.collect()));
+        });
+    }
+}

@@ -1,0 +1,189 @@
+//! How busy a run's devices are, written beside what the run logs itself, so that both stand in one chart.
+//!
+//! A journal of its own in the run's spool (docs/reference/journal.md), which the relay sends as it does the SDK's.
+//! The names are those of MLflow's system metrics, which users chart already
+//! (<https://mlflow.org/docs/latest/system-metrics/>).
+
+use agent_host::beneath;
+use agent_runtime::attempt::Attempt;
+use agent_telemetry::{DeviceSample, Quantity};
+use cap_std::fs::Dir;
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::sync::{Mutex, PoisonError};
+
+/// In one segment: the relay removes those that are sent whole, and the newest is read for each record.
+const RECORDS_PER_SEGMENT: u64 = 512;
+/// Far more than one segment of ours has.
+const LONGEST_SEGMENT_BYTES: u64 = 16 << 20;
+
+const TOLD: [(Quantity, &str); 3] = [
+    (Quantity::Utilization, "utilization_percentage"),
+    (Quantity::MemoryUsed, "memory_usage_megabytes"),
+    (Quantity::Power, "power_usage_watts"),
+];
+
+/// Appends one point for each reading of the attempt's devices. The step counts the records of the journal.
+///
+/// # Errors
+///
+/// The disk's.
+pub(crate) fn append(attempt: &Attempt, devices: &[DeviceSample], at_us: u64) -> io::Result<()> {
+    write(attempt, &points(attempt, devices), at_us)
+}
+
+/// Appends one record with these values by metric name.
+pub(crate) fn write(
+    attempt: &Attempt,
+    points: &BTreeMap<String, f64>,
+    at_us: u64,
+) -> io::Result<()> {
+    // Records are numbered by those that are there: two readings may be told at the same time.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _turn = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    if points.is_empty() {
+        return Ok(());
+    }
+    let Some(spool) = beneath::root(&attempt.spool())? else {
+        return Ok(());
+    };
+    let folder = attempt.device_journal();
+    spool.create_dir_all(&folder)?;
+    let folder = spool.open_dir(&folder)?;
+    let (segment, before) = next(&folder)?;
+    let keys: Vec<&String> = points.keys().collect();
+    let values: Vec<_> = points
+        .values()
+        .zip(0..)
+        .map(|(value, key)| (key, before, at_us, value))
+        .collect();
+    let record = serde_json::json!({
+        "s": before + 1, "k": "points", "keys": keys, "points": values,
+    });
+    // In one piece: a torn line is not a record, and would make the next one none.
+    let (name, line) = (format!("{segment:08}.ndjson"), format!("{record}\n"));
+    beneath::append(&folder, &name, line.as_bytes())
+}
+
+/// The segment for the next record, and how many records there are before it. Each line is one, and an agent before
+/// this one may have written some.
+fn next(folder: &Dir) -> io::Result<(u64, u64)> {
+    let number = |name: &str| name.strip_suffix(".ndjson")?.parse::<u32>().ok();
+    let names = folder.entries()?.flatten();
+    let names = names.filter_map(|entry| entry.file_name().into_string().ok());
+    let newest = names.filter_map(|name| Some((u64::from(number(&name)?), name)));
+    let Some((segment, name)) = newest.max() else {
+        return Ok((1, 0));
+    };
+    let mut content = Vec::new();
+    let file = beneath::open(folder, &name)?;
+    file.take(LONGEST_SEGMENT_BYTES).read_to_end(&mut content)?;
+    let lines = content.iter().filter(|byte| **byte == b'\n').count() as u64;
+    let before = segment.saturating_sub(1) * RECORDS_PER_SEGMENT + lines;
+    let is_full = lines >= RECORDS_PER_SEGMENT;
+    Ok((segment + u64::from(is_full), before))
+}
+
+/// Readings by the name under which the run has them.
+fn points(attempt: &Attempt, devices: &[DeviceSample]) -> BTreeMap<String, f64> {
+    let assignment = &attempt.assignment;
+    // Members of a gang have devices of the same numbers on other nodes.
+    let member = match assignment.member_count {
+        0 | 1 => String::new(),
+        _ => format!("member_{}/", assignment.key.member),
+    };
+    let granted = assignment.devices.iter().filter_map(|device| {
+        let sample = devices.iter().find(|sample| sample.device == device.id)?;
+        Some((device.index, sample))
+    });
+    granted
+        .flat_map(|(index, sample)| {
+            let value = |(quantity, name)| Some((name, sample.value(quantity)?));
+            let told = TOLD.into_iter().filter_map(value);
+            told.map(move |(name, value)| (index, name, value))
+        })
+        .map(|(index, name, value)| (format!("system/{member}gpu_{index}_{name}"), value))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use agent_core::{Assignment, GrantedDevice};
+    use std::fs;
+    use std::path::PathBuf;
+
+    fn attempt(folder: PathBuf, members: u32) -> Attempt {
+        let assignment = serde_json::json!({
+            "key": {"run": 17, "attempt": 1, "member": 0}, "epoch": 1, "intent": "run", "grace_ms": 0,
+            "workload": {"name": "train", "command": ["true"], "display_id": "run-17"},
+            "member_count": members, "fence": false,
+        });
+        let mut assignment: Assignment = serde_json::from_value(assignment).unwrap();
+        assignment.devices = vec![GrantedDevice {
+            id: "GPU-3".to_owned(),
+            index: 3,
+            share_milli: 1000,
+            memory_mib: 0,
+            model: "T4-16G".to_owned(),
+            simulated: false,
+        }];
+        Attempt { assignment, folder }
+    }
+
+    fn busy(used: f64) -> Vec<DeviceSample> {
+        let device = |id: &str| DeviceSample {
+            device: id.to_owned(),
+            values: BTreeMap::from([(Quantity::Utilization, used)]),
+            ..DeviceSample::default()
+        };
+        vec![device("GPU-0"), device("GPU-3")]
+    }
+
+    #[test]
+    fn each_reading_of_the_runs_own_devices_is_one_record_whoever_writes_it_and_in_however_many_segments()
+     {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(attempt(folder.path().to_owned(), 1).spool()).unwrap();
+        let count = RECORDS_PER_SEGMENT + 2;
+        for _ in 0..count {
+            // Nothing is kept between two calls: a new agent goes on where the last one ended.
+            append(&attempt(folder.path().to_owned(), 1), &busy(97.0), 5).unwrap();
+        }
+        let attempt = attempt(folder.path().to_owned(), 1);
+        let mut segments: Vec<_> = fs::read_dir(attempt.spool().join(attempt.device_journal()))
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .collect();
+        segments.sort();
+        assert_eq!(segments.len(), 2);
+        let text: String = segments
+            .iter()
+            .map(|path| fs::read_to_string(path).unwrap())
+            .collect();
+        let records: Vec<serde_json::Value> = text
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
+        let sequences: Vec<u64> = records
+            .iter()
+            .filter_map(|record| record["s"].as_u64())
+            .collect();
+        assert_eq!(sequences, (1..=count).collect::<Vec<_>>());
+        let expected = serde_json::json!({
+            "s": 1, "k": "points", "keys": ["system/gpu_3_utilization_percentage"],
+            "points": [[0, 0, 5, 97.0]],
+        });
+        assert_eq!(records[0], expected);
+    }
+
+    #[test]
+    fn members_of_a_gang_are_told_apart_and_a_run_whose_devices_say_nothing_writes_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let attempt = attempt(folder.path().to_owned(), 2);
+        let names: Vec<String> = points(&attempt, &busy(1.0)).into_keys().collect();
+        assert_eq!(names, ["system/member_0/gpu_3_utilization_percentage"]);
+        append(&attempt, &busy(1.0)[..1], 5).unwrap();
+        assert!(!attempt.spool().exists());
+    }
+}

@@ -1,0 +1,868 @@
+//! The agent's own code over a library that does what a driver does, good and bad.
+
+use super::super::{DeviceCondition, DeviceSample, Quantity as Q};
+use super::*;
+use fake_nvml::Driver as Library;
+use serde_json::{Value, json};
+use std::time::Instant;
+
+/// Long enough for any machine that answers.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+fn open(library: &Library) -> Option<NvmlThread> {
+    open_within(library, PATIENCE)
+}
+
+fn open_within(library: &Library, deadline: Duration) -> Option<NvmlThread> {
+    open_before(library, deadline, None).ok()
+}
+
+fn open_before(
+    library: &Library,
+    question: Duration,
+    before: Option<Inventory>,
+) -> Result<NvmlThread, NoDevices> {
+    let deadlines = Deadlines {
+        open: if before.is_some() { question } else { PATIENCE },
+        board: PATIENCE / 2,
+        question,
+    };
+    open_by(library, deadlines, before)
+}
+
+fn open_by(
+    library: &Library,
+    deadlines: Deadlines,
+    before: Option<Inventory>,
+) -> Result<NvmlThread, NoDevices> {
+    // As on machines where nobody builds programs: of the two names one is there.
+    let libraries = vec![library.library().into(), "libnvidia-ml-of-nobody.so".into()];
+    NvmlThread::open_from(libraries, deadlines, before, 0)
+}
+
+fn board(number: u32) -> Value {
+    json!({
+        "uuid": format!("GPU-{number}"),
+        "name": "NVIDIA H100 80GB HBM3",
+        "bus_id": format!("00000000:{number:02}:00.0"),
+        "memory_mib": 81_559,
+        "memory_reserved_mib": 500,
+        "utilization_percent": 97,
+        "memory_utilization_percent": 40,
+        "power_milliwatts": 350_500,
+        "temperature_celsius": 61,
+        "sm_clock_mhz": 1_980,
+        "memory_clock_mhz": 2_619,
+        "throttle_reasons": 4,
+        "fields": {"83": 5_000_000, "82": 70, "3": 12, "4": 1, "138": 3, "139": 4, "145": 0},
+        "processes": [{"process": 41, "memory_mib": 1_000}],
+    })
+}
+
+fn machine(boards: &[Value]) -> Value {
+    json!({ "devices": boards })
+}
+
+fn sample_of(nvml: &NvmlThread, device: &str) -> DeviceSample {
+    let reading = nvml.read().expect("the driver answers");
+    let found = reading.devices.into_iter().find(|one| one.device == device);
+    found.expect("a device that was there stays in the list")
+}
+
+#[test]
+fn all_that_a_driver_says_is_read_and_what_it_does_not_support_is_absent() {
+    let plain = json!({
+        "uuid": "GPU-2", "name": "Tesla T4", "memory_mib": 15_360, "utilization_percent": 0,
+    });
+    let library = Library::new(&machine(&[board(1), plain])).unwrap();
+    let nvml = open(&library).expect("two devices");
+    assert_eq!(nvml.driver_version(), "580.95.05, CUDA 13.0");
+    let models: Vec<_> = nvml
+        .devices()
+        .iter()
+        .map(|device| device.model.as_str())
+        .collect();
+    assert_eq!(models, ["H100-80G", "T4-16G"]);
+
+    let full = sample_of(&nvml, "GPU-1");
+    let expected = [
+        (Q::Utilization, 97.0),
+        (Q::MemoryUtilization, 40.0),
+        (Q::MemoryTotal, 81_559.0),
+        (Q::MemoryUsed, 1_000.0),
+        (Q::MemoryReserved, 500.0),
+        (Q::MemoryFree, 80_059.0),
+        (Q::Power, 350.5),
+        (Q::Energy, 5_000_000.0),
+        (Q::Temperature, 61.0),
+        (Q::MemoryTemperature, 70.0),
+        (Q::SmClock, 1_980.0),
+        (Q::MemoryClock, 2_619.0),
+        (Q::ThrottleReasons, 4.0),
+        (Q::CorrectedErrors, 12.0),
+        (Q::UncorrectedErrors, 1.0),
+        (Q::RemapFailed, 0.0),
+    ];
+    assert_eq!(full.values, expected.into());
+    let bare = sample_of(&nvml, "GPU-2");
+    let known: Vec<_> = bare.values.keys().copied().collect();
+    let memory = [
+        Q::MemoryTotal,
+        Q::MemoryUsed,
+        Q::MemoryReserved,
+        Q::MemoryFree,
+    ];
+    assert_eq!(
+        known,
+        [&[Q::Utilization, Q::MemoryUtilization][..], &memory].concat()
+    );
+}
+
+#[test]
+fn what_a_device_counts_of_its_errors_is_read_by_the_numbers_of_nvml_h() {
+    let fields = [
+        (3, Q::CorrectedErrors),
+        (4, Q::UncorrectedErrors),
+        (5, Q::CorrectedErrorsEver),
+        (6, Q::UncorrectedErrorsEver),
+        (29, Q::PagesRetiredCorrected),
+        (30, Q::PagesRetiredUncorrected),
+        (31, Q::PagesPending),
+        (94, Q::PcieReplays),
+        (142, Q::RowsRemappedCorrected),
+        (143, Q::RowsRemappedUncorrected),
+        (144, Q::RowsPending),
+        (145, Q::RemapFailed),
+        (230, Q::RecoveryAction),
+    ];
+    let mut counts = board(1);
+    counts["fields"] = fields
+        .iter()
+        .map(|(number, _)| (number.to_string(), json!(number)))
+        .collect();
+    let library = Library::new(&machine(&[counts])).unwrap();
+    let sample = sample_of(&open(&library).unwrap(), "GPU-1");
+    for (number, quantity) in fields {
+        assert_eq!(sample.value(quantity), Some(number.into()), "{quantity:?}");
+    }
+}
+
+#[test]
+fn readings_follow_the_device() {
+    let library = Library::new(&machine(&[board(1)])).unwrap();
+    let nvml = open(&library).unwrap();
+    for used in [0, 55, 100] {
+        let mut now = board(1);
+        now["utilization_percent"] = used.into();
+        library.say(&machine(&[now])).unwrap();
+        assert_eq!(
+            sample_of(&nvml, "GPU-1").value(Q::Utilization),
+            Some(used.into())
+        );
+    }
+}
+
+#[test]
+fn what_goes_over_links_is_told_by_the_second_and_not_before_there_are_two_readings() {
+    let library = Library::new(&machine(&[board(1)])).unwrap();
+    let nvml = open(&library).unwrap();
+    let sent = || sample_of(&nvml, "GPU-1").value(Q::NvlinkSent);
+    let begun = Instant::now();
+    assert_eq!(sent(), None);
+    let mut later = board(1);
+    // In KiB, as the driver counts.
+    later["fields"]["138"] = (3 + 1_000).into();
+    library.say(&machine(&[later])).unwrap();
+    let rate = sent().expect("a rate");
+    assert!(
+        rate >= 1_024_000.0 / begun.elapsed().as_secs_f64(),
+        "{rate}"
+    );
+    assert_eq!(sent(), Some(0.0));
+}
+
+#[test]
+fn an_error_of_any_call_costs_its_own_readings_alone() {
+    let lost = 15;
+    let library = Library::new(&machine(&[board(1)])).unwrap();
+    let nvml = open(&library).unwrap();
+    sample_of(&nvml, "GPU-1");
+    let whole = sample_of(&nvml, "GPU-1").values;
+    let calls: [(&str, &[Q]); 7] = [
+        (
+            "nvmlDeviceGetUtilizationRates",
+            &[Q::Utilization, Q::MemoryUtilization],
+        ),
+        (
+            "nvmlDeviceGetMemoryInfo_v2",
+            &[
+                Q::MemoryTotal,
+                Q::MemoryUsed,
+                Q::MemoryReserved,
+                Q::MemoryFree,
+            ],
+        ),
+        ("nvmlDeviceGetPowerUsage", &[Q::Power]),
+        ("nvmlDeviceGetTemperatureV", &[Q::Temperature]),
+        ("nvmlDeviceGetClockInfo", &[Q::SmClock, Q::MemoryClock]),
+        (
+            "nvmlDeviceGetCurrentClocksEventReasons",
+            &[Q::ThrottleReasons],
+        ),
+        ("nvmlDeviceGetComputeRunningProcesses_v3", &[]),
+    ];
+    for error in (1..=30).chain([999]).filter(|error| *error != lost) {
+        for (call, costs) in calls {
+            let mut failing = board(1);
+            failing["fails"] = json!({ call: error });
+            library.say(&machine(&[failing])).unwrap();
+            let mut left = whole.clone();
+            left.retain(|quantity, _| !costs.contains(quantity));
+            assert_eq!(
+                sample_of(&nvml, "GPU-1").values,
+                left,
+                "{call} fails with {error}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_device_that_falls_off_the_bus_is_lost_and_the_others_are_read_on() {
+    let library = Library::new(&machine(&[board(1), board(2)])).unwrap();
+    let nvml = open(&library).unwrap();
+    let mut gone = board(1);
+    gone["is_lost"] = true.into();
+    library.say(&machine(&[gone, board(2)])).unwrap();
+    let lost = DeviceSample {
+        board_number: Some(0),
+        ..DeviceSample::without_readings("GPU-1", DeviceCondition::Lost)
+    };
+    assert_eq!(sample_of(&nvml, "GPU-1"), lost);
+    assert_eq!(
+        sample_of(&nvml, "GPU-2").condition,
+        DeviceCondition::Answers
+    );
+}
+
+/// Asks a device again until it answers.
+fn await_answer(nvml: &NvmlThread, device: &str) {
+    let begun = Instant::now();
+    while sample_of(nvml, device).condition != DeviceCondition::Answers {
+        assert!(begun.elapsed() < PATIENCE, "it answers again");
+        thread::yield_now();
+    }
+}
+
+/// Checks that `queries` return while the driver still hangs, then ends the hang by restoring `healthy`.
+fn returns_during_hang(library: &Library, healthy: &Value, queries: impl FnOnce() + Send) {
+    let (done, is_done) = mpsc::channel();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            queries();
+            let _ = done.send(());
+        });
+        let returned = is_done.recv_timeout(PATIENCE);
+        library.say(healthy).unwrap();
+        returned.expect("no query waits for the call that hangs");
+    });
+}
+
+#[test]
+fn a_driver_that_hangs_costs_one_deadline_and_is_asked_again_once_it_answers() {
+    let script = machine(&[board(1), board(2)]);
+    let library = Library::new(&script).unwrap();
+    let deadline = Duration::from_secs(2);
+    let mut nvml = open_within(&library, deadline).unwrap();
+    let mut hanging = script.clone();
+    hanging["hangs"] = json!(["nvmlDeviceGetTemperatureV"]);
+    library.say(&hanging).unwrap();
+    let condition = |device| sample_of(&nvml, device).condition;
+    assert_eq!(
+        ["GPU-1", "GPU-2"].map(condition),
+        [DeviceCondition::Unknown; 2]
+    );
+    // From here on, a query that waited at all would wait until the hang ends.
+    nvml.deadline = Duration::from_secs(3_600);
+    returns_during_hang(&library, &script, || {
+        assert_eq!(
+            sample_of(&nvml, "GPU-1").condition,
+            DeviceCondition::Unknown
+        );
+        assert_eq!(
+            nvml.processes(BTreeSet::from(["GPU-1".to_owned()])),
+            Some(vec![])
+        );
+    });
+    await_answer(&nvml, "GPU-1");
+}
+
+#[test]
+fn a_board_that_hangs_blinds_no_other_and_its_own_error_is_heard() {
+    let script = machine(&[board(1), board(2)]);
+    let library = Library::new(&script).unwrap();
+    let deadline = Duration::from_secs(2);
+    let nvml = open_within(&library, deadline).unwrap();
+    let mut hanging = script.clone();
+    hanging["devices"][0]["hangs"] = json!(["nvmlDeviceGetMemoryInfo_v2", "nvmlDeviceGetUUID"]);
+    hanging["events"] = json!([{"device": 0, "xid": 119}]);
+    library.say(&hanging).unwrap();
+    let sick = sample_of(&nvml, "GPU-1");
+    assert_eq!(sick.condition, DeviceCondition::Silent);
+    assert_eq!(sick.errors, BTreeMap::from([(119, 1)]));
+    returns_during_hang(&library, &script, || {
+        // So many that waiting for the board in each query would look like a hang.
+        for _ in 0..50 {
+            let well = sample_of(&nvml, "GPU-2");
+            assert_eq!(well.value(Q::Power), Some(350.5));
+            assert_eq!(sample_of(&nvml, "GPU-1").errors, sick.errors);
+        }
+    });
+    await_answer(&nvml, "GPU-1");
+}
+
+#[test]
+fn a_board_that_hangs_while_it_is_opened_is_missing_and_the_others_are_there() {
+    let script = machine(&[board(1), board(2)]);
+    let library = Library::new(&script).unwrap();
+    let before = open(&library).unwrap().inventory;
+    let mut hanging = script.clone();
+    hanging["devices"][0]["hangs"] = json!(["nvmlDeviceGetHandleByIndex_v2"]);
+    let library = Library::new(&hanging).unwrap();
+    let deadlines = Deadlines {
+        open: PATIENCE,
+        board: Duration::from_secs(1),
+        question: PATIENCE,
+    };
+    let nvml = open_by(&library, deadlines, Some(before)).unwrap();
+    assert_eq!((nvml.devices().len(), nvml.missing()), (2, 1));
+    let condition = |device| sample_of(&nvml, device).condition;
+    assert_eq!(condition("GPU-1"), DeviceCondition::Silent);
+    assert_eq!(condition("GPU-2"), DeviceCondition::Answers);
+    // Its thread ends, too.
+    library.say(&script).unwrap();
+}
+
+#[test]
+fn while_a_driver_does_not_say_there_are_the_devices_that_there_were() {
+    let script = machine(&[board(1)]);
+    let library = Library::new(&script).unwrap();
+    let before = open(&library).unwrap().inventory;
+    let folder = tempfile::tempdir().unwrap();
+    boot_state::write(folder.path(), DEVICES, &before).unwrap();
+    let before = boot_state::read(folder.path(), DEVICES);
+    let deadline = Duration::from_millis(200);
+    // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
+    let mut upgraded = script.clone();
+    upgraded["fails"] = json!({"nvmlInit_v2": 18});
+    let library = Library::new(&upgraded).unwrap();
+    let nvml = open_before(&library, deadline, before.clone()).unwrap();
+    assert_eq!(nvml.devices()[0].id, "GPU-1");
+    assert_eq!(nvml.trouble().as_deref(), Some(MISMATCH));
+    assert_eq!(nvml.read(), None);
+
+    // NVML_ERROR_DRIVER_NOT_LOADED: a package is being exchanged.
+    upgraded["fails"] = json!({"nvmlInit_v2": 9});
+    let library = Library::new(&upgraded).unwrap();
+    let nvml = open_before(&library, deadline, before.clone()).unwrap();
+    assert_eq!((nvml.devices().len(), nvml.read()), (1, None));
+    assert!(nvml.trouble().is_some_and(|why| why.contains("dmesg")));
+
+    let mut hanging = script.clone();
+    hanging["hangs"] = json!(["nvmlInit_v2"]);
+    let library = Library::new(&hanging).unwrap();
+    let nvml = open_before(&library, deadline, before).unwrap();
+    assert_eq!((nvml.devices().len(), nvml.read()), (1, None));
+    assert!(nvml.trouble().is_some());
+    library.say(&script).unwrap();
+    let begun = Instant::now();
+    while nvml.read().is_none() {
+        assert!(begun.elapsed() < PATIENCE, "it answers at last");
+        thread::yield_now();
+    }
+    assert_eq!(nvml.trouble(), None);
+}
+
+#[test]
+fn a_board_that_does_not_open_is_missing_and_unknown_where_it_was_there_before() {
+    let script = machine(&[board(1), board(2)]);
+    let library = Library::new(&script).unwrap();
+    let before = open(&library).unwrap().inventory;
+    let mut silent = board(1);
+    silent["fails"] = json!({"nvmlDeviceGetUUID": 999});
+    let library = Library::new(&machine(&[silent, board(2)])).unwrap();
+    let ids = |nvml: &NvmlThread| -> Vec<(String, u32)> {
+        let devices = nvml.devices().iter();
+        devices
+            .map(|device| (device.id.clone(), device.index))
+            .collect()
+    };
+    let alone = open(&library).unwrap();
+    assert_eq!(
+        (ids(&alone), alone.missing()),
+        (vec![("GPU-2".to_owned(), 0)], 1)
+    );
+    let nvml = open_before(&library, PATIENCE, Some(before)).unwrap();
+    let both = vec![("GPU-1".to_owned(), 0), ("GPU-2".to_owned(), 1)];
+    assert_eq!((ids(&nvml), nvml.missing()), (both, 1));
+    // The agent after that one knows of it, too.
+    let again = open_before(&library, PATIENCE, Some(nvml.inventory.clone())).unwrap();
+    assert_eq!(ids(&again), ids(&nvml));
+    let condition = |device| sample_of(&nvml, device).condition;
+    assert_eq!(condition("GPU-1"), DeviceCondition::Silent);
+    assert_eq!(condition("GPU-2"), DeviceCondition::Answers);
+}
+
+#[test]
+fn a_board_that_is_to_be_cut_and_is_not_is_missing_also_where_it_was_whole_before() {
+    let whole = Library::new(&machine(&[board(1), board(2)])).unwrap();
+    let before = open(&whole).unwrap().inventory;
+    let mut uncut = board(1);
+    uncut["slices"] = json!([]);
+    let library = Library::new(&machine(&[uncut, board(2)])).unwrap();
+    let nvml = open_before(&library, PATIENCE, Some(before)).unwrap();
+    let ids: Vec<_> = nvml
+        .devices()
+        .iter()
+        .map(|device| device.id.as_str())
+        .collect();
+    assert_eq!((ids, nvml.missing()), (vec!["GPU-2"], 1));
+}
+
+#[test]
+fn boards_that_the_driver_takes_late_are_more_than_there_were() {
+    let folder = tempfile::tempdir().unwrap();
+    let board = |number: u32| folder.path().join(format!("0000:0{number}:00.0"));
+    assert!(!Taken::now(&folder.path().join("no-driver")).has_grown());
+    fs::create_dir(board(1)).unwrap();
+    let taken = Taken::now(folder.path());
+    assert!(!taken.has_grown());
+    fs::create_dir(board(2)).unwrap();
+    assert!(taken.has_grown());
+}
+
+#[test]
+fn an_upgrade_is_seen_by_the_version_that_the_library_has_now() {
+    for (library, differs) in [
+        ("/usr/lib/libnvidia-ml.so.570.86.10", false),
+        ("/usr/lib/libnvidia-ml.so.580.95.05", true),
+        ("/usr/lib/libnvidia-ml.so.1", false),
+        ("/usr/lib/somebodys.so", false),
+    ] {
+        assert_eq!(
+            differ("570.86.10", Path::new(library)),
+            differs,
+            "{library}"
+        );
+    }
+}
+
+#[test]
+fn critical_errors_are_told_of_the_instance_to_which_they_are_confined_else_of_all_of_the_board() {
+    let mut cut = board(1);
+    cut["slices"] = json!([
+        {"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728,
+            "processes": [{"process": 7, "memory_mib": 100}]},
+        {"uuid": "MIG-b", "profile": "1g.10gb", "memory_mib": 9_728},
+    ]);
+    let mut script = machine(&[cut, board(2)]);
+    let library = Library::new(&script).unwrap();
+    let nvml = open(&library).unwrap();
+    let ids: Vec<_> = nvml
+        .devices()
+        .iter()
+        .map(|device| device.id.as_str())
+        .collect();
+    assert_eq!(ids, ["MIG-a", "MIG-b", "GPU-2"]);
+    assert_eq!(nvml.devices()[0].model, "H100-1g.10gb");
+    let board_of = |device| {
+        let sample = sample_of(&nvml, device);
+        (sample.board, sample.board_number)
+    };
+    // The platform's third device is the driver's second board.
+    assert_eq!(board_of("MIG-b"), (Some("GPU-1".to_owned()), Some(0)));
+    assert_eq!(board_of("GPU-2"), (None, Some(1)));
+    assert_eq!(nvml.memory_caps()["MIG-a"], MemoryCap::Slice);
+    assert_eq!(sample_of(&nvml, "MIG-a").value(Q::MemoryUsed), Some(100.0));
+    assert_eq!(sample_of(&nvml, "MIG-a").value(Q::LastXid), None);
+    script["events"] = json!([
+        {"device": 0, "xid": 119},
+        {"device": 0, "xid": 109, "slice": 0},
+        // Not confined, whatever is named.
+        {"device": 0, "xid": 95, "slice": 1},
+        {"device": 0, "xid": 94, "slice": 1},
+    ]);
+    library.say(&script).unwrap();
+    let last = |device| sample_of(&nvml, device).value(Q::LastXid);
+    assert_eq!(
+        ["MIG-a", "MIG-b", "GPU-2"].map(last),
+        [Some(95.0), Some(94.0), None]
+    );
+    let errors = |device| -> Vec<u64> { sample_of(&nvml, device).errors.into_keys().collect() };
+    assert_eq!(errors("MIG-a"), [95, 109, 119]);
+    assert_eq!(errors("MIG-b"), [94, 95, 119]);
+}
+
+#[test]
+fn a_board_that_refuses_to_tell_of_errors_or_is_lost_costs_the_others_nothing() {
+    let mut refuses = board(1);
+    refuses["fails"] = json!({"nvmlDeviceRegisterEvents": 3});
+    let mut script = machine(&[refuses, board(2)]);
+    let library = Library::new(&script).unwrap();
+    let nvml = open(&library).unwrap();
+    script["events"] = json!([{"device": 1, "xid": 48}]);
+    library.say(&script).unwrap();
+    let errors = || sample_of(&nvml, "GPU-2").errors;
+    assert_eq!(errors(), BTreeMap::from([(48, 1)]));
+    // NVML_ERROR_GPU_IS_LOST: of the set that was asked nothing more is heard.
+    script["fails"] = json!({"nvmlEventSetWait_v2": 15});
+    library.say(&script).unwrap();
+    errors();
+    script["fails"] = json!({});
+    script["events"] = json!([{"device": 1, "xid": 48}, {"device": 1, "xid": 63}]);
+    library.say(&script).unwrap();
+    assert_eq!(errors(), BTreeMap::from([(48, 1), (63, 1)]));
+}
+
+#[test]
+fn an_instance_tells_of_its_board_what_no_instance_has_of_its_own() {
+    let mut cut = board(1);
+    cut["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
+    let library = Library::new(&machine(&[cut.clone()])).unwrap();
+    let nvml = open(&library).unwrap();
+    let sample = sample_of(&nvml, "MIG-a");
+    for (quantity, value) in [
+        (Q::Power, Some(350.5)),
+        (Q::Temperature, Some(61.0)),
+        (Q::UncorrectedErrors, Some(1.0)),
+        (Q::MemoryUsed, Some(0.0)),
+        (Q::Utilization, None),
+    ] {
+        assert_eq!(sample.value(quantity), value, "{quantity:?}");
+    }
+    cut["is_lost"] = true.into();
+    library.say(&machine(&[cut])).unwrap();
+    let lost = DeviceSample {
+        board: Some("GPU-1".to_owned()),
+        board_number: Some(0),
+        ..DeviceSample::without_readings("MIG-a", DeviceCondition::Lost)
+    };
+    assert_eq!(sample_of(&nvml, "MIG-a"), lost);
+}
+
+#[test]
+fn a_board_that_waits_for_its_switches_or_was_refused_there_says_so() {
+    let library = Library::new(&machine(&[board(1)])).unwrap();
+    let nvml = open(&library).unwrap();
+    // `nvmlGpuFabricState_t`: not supported, not started, in progress, completed. 999 is NVML_ERROR_UNKNOWN.
+    for (state, status, lacks) in [
+        (0, 0, false),
+        (1, 0, true),
+        (2, 999, true),
+        (3, 0, false),
+        (3, 999, true),
+    ] {
+        let mut now = board(1);
+        now["fabric_state"] = state.into();
+        now["fabric_status"] = status.into();
+        library.say(&machine(&[now])).unwrap();
+        let sample = sample_of(&nvml, "GPU-1");
+        assert_eq!(sample.lacks_fabric, lacks, "{state}, {status}");
+    }
+    // Drivers of 550 know one version of the question, and some to come another.
+    for version in [2, 3] {
+        let mut waits = board(1);
+        waits["fabric_version"] = version.into();
+        waits["fabric_state"] = 1.into();
+        library.say(&machine(&[waits])).unwrap();
+        assert!(sample_of(&nvml, "GPU-1").lacks_fabric, "{version}");
+    }
+    let script = machine(&[board(1)]);
+    let library = Library::without(&["nvmlDeviceGetGpuFabricInfoV"], &script).unwrap();
+    assert!(!sample_of(&open(&library).unwrap(), "GPU-1").lacks_fabric);
+}
+
+#[test]
+fn a_driver_whose_library_is_of_another_version_is_trouble_and_says_what_helps() {
+    // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
+    let mut script = machine(&[board(1)]);
+    script["fails"] = json!({"nvmlInit_v2": 18});
+    let library = Library::new(&script).unwrap();
+    let refused = open_before(&library, PATIENCE, None).unwrap_err();
+    let why = refused.trouble.expect("a reason");
+    assert!(why.contains("restart the node"), "{why}");
+}
+
+#[test]
+fn a_process_is_seen_once_however_it_came_onto_the_device() {
+    let mut busy = board(1);
+    busy["processes"] = json!([
+        {"process": 7, "memory_mib": 300, "draws": true},
+        {"process": 8, "memory_mib": 200, "by_mps": true},
+        {"process": 9},
+    ]);
+    busy["memory_used_mib"] = 600.into();
+    let library = Library::new(&machine(&[busy.clone(), board(2)])).unwrap();
+    let nvml = open(&library).unwrap();
+    let seen = nvml
+        .processes(BTreeSet::from(["GPU-1".to_owned()]))
+        .unwrap();
+    let seen: Vec<_> = seen
+        .iter()
+        .map(|one| (one.process, one.memory_mib, one.is_computing))
+        .collect();
+    let expected = [
+        (7, Some(300), true),
+        (8, Some(200), true),
+        (9, Some(100), true),
+    ];
+    assert_eq!(seen, expected);
+    assert!(!sample_of(&nvml, "GPU-1").hides_memory);
+    // Which of two holds how much, nobody knows.
+    busy["processes"] = json!([{"process": 9}, {"process": 10}]);
+    library.say(&machine(&[busy, board(2)])).unwrap();
+    assert!(sample_of(&nvml, "GPU-1").hides_memory);
+}
+
+#[test]
+fn processes_are_listed_right_by_drivers_535_whose_third_version_of_the_calls_differs() {
+    const DETAILS: &str = "nvmlDeviceGetRunningProcessDetailList";
+    let mut busy = board(1);
+    busy["processes"] = json!([
+        {"process": 7, "memory_mib": 300},
+        {"process": 8, "memory_mib": 200, "draws": true},
+        {"process": 9, "memory_mib": 100, "by_mps": true},
+        {"process": 10, "memory_mib": 50, "by_mps": true},
+    ]);
+    let drivers: [(&str, &[&str]); 3] = [
+        ("535.86.05", &[DETAILS]),
+        (
+            "535.98",
+            &[
+                DETAILS,
+                "nvmlDeviceGetComputeRunningProcesses_v3",
+                "nvmlDeviceGetGraphicsRunningProcesses_v3",
+                "nvmlDeviceGetMPSComputeRunningProcesses_v3",
+            ],
+        ),
+        ("535.104.05", &[]),
+    ];
+    for (version, lacks) in drivers {
+        let mut script = machine(std::slice::from_ref(&busy));
+        script["driver_version"] = version.into();
+        let library = Library::without(lacks, &script).unwrap();
+        let processes = open(&library).unwrap().read().unwrap().processes;
+        let found: Vec<_> = processes
+            .iter()
+            .map(|one| (one.process, one.memory_mib))
+            .collect();
+        let expected = [
+            (7, Some(300)),
+            (8, Some(200)),
+            (9, Some(100)),
+            (10, Some(50)),
+        ];
+        assert_eq!(found, expected, "{version}");
+    }
+}
+
+#[test]
+fn an_old_driver_has_fewer_readings_and_one_that_cannot_say_how_much_memory_there_is_has_no_devices()
+ {
+    let script = machine(&[board(1)]);
+    let old = [
+        "nvmlDeviceGetFieldValues",
+        "nvmlDeviceGetMPSComputeRunningProcesses_v3",
+        "nvmlEventSetWait_v2",
+        "nvmlDeviceSetMemoryLimits_v1",
+        "nvmlDeviceGetCurrentClocksEventReasons",
+        "nvmlDeviceGetTemperatureV",
+    ];
+    let library = Library::without(&old, &script).unwrap();
+    let nvml = open(&library).unwrap();
+    let sample = sample_of(&nvml, "GPU-1");
+    assert_eq!(sample.value(Q::Power), Some(350.5));
+    assert_eq!(sample.value(Q::Energy), None);
+    // It knows these by older names.
+    assert_eq!(sample.value(Q::Temperature), Some(61.0));
+    assert_eq!(sample.value(Q::ThrottleReasons), Some(4.0));
+    // Newer ones are to forget those.
+    let older = [
+        "nvmlDeviceGetCurrentClocksThrottleReasons",
+        "nvmlDeviceGetTemperature",
+    ];
+    let newer = Library::without(&older, &script).unwrap();
+    let sample = sample_of(&open(&newer).unwrap(), "GPU-1");
+    assert_eq!(sample.value(Q::Temperature), Some(61.0));
+    assert_eq!(sample.value(Q::ThrottleReasons), Some(4.0));
+    assert_eq!(nvml.read().unwrap().processes.len(), 1);
+    assert_eq!(nvml.memory_caps()["GPU-1"], MemoryCap::Watch);
+    let library = Library::without(&["nvmlDeviceGetMemoryInfo_v2"], &script).unwrap();
+    let none = open_before(&library, PATIENCE, None).unwrap_err();
+    // It takes other runs meanwhile.
+    assert_eq!((none.trouble, none.missing), (None, 1));
+    assert_eq!(none.driver_version, "580.95.05, CUDA 13.0");
+    assert!(
+        none.unusable
+            .iter()
+            .any(|one| one.remedy.contains("510 or later"))
+    );
+    let deadlines = Deadlines {
+        open: PATIENCE,
+        board: PATIENCE,
+        question: PATIENCE,
+    };
+    let absent = NvmlThread::open_from(vec!["libno-such-driver.so".into()], deadlines, None, 0);
+    assert_eq!(absent.err(), Some(NoDevices::default()));
+}
+
+#[test]
+fn a_new_driver_is_asked_to_hold_a_control_group_to_its_part_of_the_memory() {
+    let mut script = machine(&[board(1)]);
+    script["has_dmem"] = true.into();
+    let library = Library::new(&script).unwrap();
+    let nvml = open(&library).unwrap();
+    assert_eq!(nvml.memory_caps()["GPU-1"], MemoryCap::ControlGroup);
+    let group = library.folder().join("run-1");
+    let limit = || nvml.limit("GPU-1".to_owned(), group.clone(), 20_480);
+    assert!(limit().is_err_and(|why| !why.is_empty()), "no such group");
+    fs::create_dir(&group).unwrap();
+    fs::write(group.join("cgroup.procs"), "").unwrap();
+    assert!(
+        limit().is_err(),
+        "nobody has handed the controller on to it"
+    );
+    fs::write(group.join("dmem.max"), "").unwrap();
+    limit().unwrap();
+    let expected = json!({
+        "device": "GPU-1", "control_group": group, "soft_bytes": 0, "hard_bytes": 20_480_u64 << 20,
+    });
+    assert_eq!(library.limits(), [expected]);
+    // As when its container ends by itself.
+    fs::remove_dir_all(&group).unwrap();
+    assert_eq!(library.kept_bytes(), 0);
+}
+
+#[test]
+fn an_integrated_gpu_has_the_memory_of_the_machine_and_is_watched_alone() {
+    let integrated = json!({
+        "uuid": "GPU-1", "name": "NVIDIA GB10", "is_integrated": true, "utilization_percent": 12,
+        "processes": [{"process": 41, "memory_mib": 1_000}],
+    });
+    let library = Library::new(&machine(&[integrated])).unwrap();
+    let nvml = open(&library).unwrap();
+    let device = &nvml.devices()[0];
+    assert_eq!(device.memory_mib, agent_host::info::look().memory_mib);
+    assert!(device.model.starts_with("GB10-"), "{}", device.model);
+    assert_eq!(nvml.memory_caps()["GPU-1"], MemoryCap::Watch);
+    let sample = sample_of(&nvml, "GPU-1");
+    assert_eq!(sample.condition, DeviceCondition::Answers);
+    assert_eq!(sample.value(Q::Utilization), Some(12.0));
+    assert_eq!(sample.value(Q::MemoryUsed), None);
+    assert_eq!(nvml.read().unwrap().processes[0].memory_mib, Some(1_000));
+}
+
+#[test]
+fn what_is_wrong_with_gpus_that_runs_cannot_have_is_told_with_what_to_do() {
+    let with = |name: &str, value: Value| {
+        let mut wrong = board(1);
+        wrong[name] = value;
+        wrong
+    };
+    // NVML_ERROR_NO_PERMISSION, NVML_ERROR_RESET_REQUIRED and NVML_ERROR_UNKNOWN.
+    let fails = |error: u32| with("fails", json!({"nvmlDeviceGetHandleByIndex_v2": error}));
+    for (wrong, what, remedy) in [
+        (
+            with("is_lost", true.into()),
+            "GPU 0 has fallen off the bus",
+            "restart the node",
+        ),
+        (
+            with("slices", json!([])),
+            "cut into no instance",
+            "nvidia-smi mig -i 0 -cgi",
+        ),
+        (fails(4), "this user's", "as root"),
+        (fails(16), "reset", "--gpu-reset -i 0"),
+        (fails(999), "cannot be used", "dmesg"),
+    ] {
+        let alone = Library::new(&machine(std::slice::from_ref(&wrong))).unwrap();
+        let none = open_before(&alone, PATIENCE, None).unwrap_err();
+        assert_eq!((none.trouble, none.missing), (None, 1), "{what}");
+        let library = Library::new(&machine(&[wrong, board(2)])).unwrap();
+        let nvml = open(&library).expect("the other one is there");
+        assert_eq!((nvml.devices().len(), nvml.missing()), (1, 1), "{what}");
+        assert_eq!(nvml.unusable(), &none.unusable);
+        let told = nvml.unusable().first().unwrap();
+        assert!(
+            told.what.contains(what) && told.remedy.contains(remedy),
+            "{told:?}"
+        );
+    }
+}
+
+#[test]
+fn what_goes_over_pcie_is_told_as_the_driver_measures_it() {
+    let mut busy = board(1);
+    // 63 GB/s, at which a counter of 32 bits wraps fifteen times a second.
+    busy["pcie_sent"] = 63_000_000.into();
+    busy["pcie_received"] = 0.into();
+    busy["fields"]["197"] = 4_000_000_000_u64.into();
+    let mut script = machine(&[busy]);
+    let library = Library::new(&script).unwrap();
+    let nvml = open(&library).unwrap();
+    for counted in [100, 4_100_000_000_u64] {
+        let sample = sample_of(&nvml, "GPU-1");
+        assert_eq!(sample.value(Q::PcieSent), Some(63e9));
+        assert_eq!(sample.value(Q::PcieReceived), Some(0.0));
+        script["devices"][0]["fields"]["197"] = counted.into();
+        library.say(&script).unwrap();
+    }
+}
+
+#[test]
+fn wiring_is_what_the_driver_says_of_each_pair() {
+    let wired = |number: u32, switch: u32, other: u32| {
+        let mut board = board(number);
+        board["pcie_switch"] = switch.into();
+        board["numa_node"] = 0.into();
+        board["links"] = json!([format!("00000000:{other:02}:00.0")]);
+        board
+    };
+    let boards = [
+        wired(1, 0, 2),
+        wired(2, 0, 1),
+        wired(3, 1, 4),
+        wired(4, 1, 3),
+    ];
+    let library = Library::new(&machine(&boards)).unwrap();
+    let nvml = open(&library).unwrap();
+    let found: Vec<_> = nvml
+        .devices()
+        .iter()
+        .map(|device| device.wiring)
+        .map(|wiring| (wiring.nvlink_island, wiring.pcie_switch, wiring.numa_node))
+        .collect();
+    let island = |number| (Some(number), Some(number), Some(0));
+    assert_eq!(found, [island(0), island(0), island(1), island(1)]);
+}
+
+#[test]
+fn boards_are_linked_by_any_of_the_36_links_that_they_may_have() {
+    let linked = |number: u32, other: u32| {
+        let mut board = board(number);
+        let mut links = vec![String::new(); 35];
+        links.push(format!("00000000:{other:02}:00.0"));
+        board["links"] = links.into();
+        board
+    };
+    let boards = [linked(1, 2), linked(2, 1), board(3)];
+    let library = Library::new(&machine(&boards)).unwrap();
+    let nvml = open(&library).unwrap();
+    let islands: Vec<_> = nvml
+        .devices()
+        .iter()
+        .map(|device| device.wiring.nvlink_island)
+        .collect();
+    assert_eq!(islands, [Some(0), Some(0), Some(1)]);
+}

@@ -1,0 +1,366 @@
+//! Whose a process on a device is: ours by descent, by process group or by what it was started with, else foreign, by
+//! OS user.
+//!
+//! Pure but for [`ProcFolder`], which reads `/proc`. A process that `/proc` does not show (it has just
+//! ended, or lives in another pid namespace) is nobody's: what cannot be known is not reported.
+
+use agent_host::processes::variables_now;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+/// What is known of a process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Process {
+    /// Its parent.
+    pub parent: u32,
+    /// Its process group.
+    pub group: u32,
+    /// Its real user.
+    pub user_id: u32,
+    /// Its command, short (the kernel's `comm`).
+    pub command: String,
+}
+
+/// Where processes are looked up.
+pub trait Processes {
+    /// The process, if it lives.
+    fn process(&self, process: u32) -> Option<Process>;
+
+    /// What a run's processes have in common and no others have.
+    fn mark(&self, process: u32) -> Option<Vec<u8>>;
+}
+
+/// Looks each process up once: those on the devices of a run have their ancestors in common.
+pub struct Once<'a> {
+    processes: &'a dyn Processes,
+    found: RefCell<BTreeMap<u32, Option<Process>>>,
+    marks: RefCell<BTreeMap<u32, Option<Vec<u8>>>>,
+}
+
+impl<'a> Once<'a> {
+    /// For one look at all devices.
+    pub fn of(processes: &'a dyn Processes) -> Self {
+        Self {
+            processes,
+            found: RefCell::default(),
+            marks: RefCell::default(),
+        }
+    }
+}
+
+impl Processes for Once<'_> {
+    fn process(&self, process: u32) -> Option<Process> {
+        let mut found = self.found.borrow_mut();
+        let look = || self.processes.process(process);
+        found.entry(process).or_insert_with(look).clone()
+    }
+
+    fn mark(&self, process: u32) -> Option<Vec<u8>> {
+        let mut marks = self.marks.borrow_mut();
+        let look = || self.processes.mark(process);
+        marks.entry(process).or_insert_with(look).clone()
+    }
+}
+
+/// Longest chain of parents followed; a cycle cannot exist, but a process may change while we look.
+const LIMIT_ANCESTORS: usize = 256;
+const READ_WITHIN: Duration = Duration::from_millis(100);
+
+/// The one of `roots` from which a process descends, or with which it shares a process group. One that has left both, as
+/// daemons do, still has the mark of its run, and its user: a mark can be copied.
+pub fn owner(process: u32, roots: &BTreeSet<u32>, processes: &dyn Processes) -> Option<u32> {
+    if roots.is_empty() {
+        return None;
+    }
+    ancestor(process, roots, processes).or_else(|| {
+        let user = |process| Some(processes.process(process)?.user_id);
+        let (mark, of_user) = (processes.mark(process)?, user(process)?);
+        let is_of = |root: &u32| {
+            user(*root) == Some(of_user) && processes.mark(*root).as_ref() == Some(&mark)
+        };
+        roots.iter().copied().find(is_of)
+    })
+}
+
+fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn Processes) -> Option<u32> {
+    let mut current = process;
+    for _ in 0..LIMIT_ANCESTORS {
+        if roots.contains(&current) {
+            return Some(current);
+        }
+        let found = processes.process(current)?;
+        // A root leads its own group; a child whose parent has ended is still in it.
+        if roots.contains(&found.group) {
+            return Some(found.group);
+        }
+        if found.parent <= 1 {
+            return None;
+        }
+        current = found.parent;
+    }
+    None
+}
+
+/// Reads `/proc`.
+#[derive(Debug, Default)]
+pub struct ProcFolder;
+
+impl Processes for ProcFolder {
+    fn process(&self, process: u32) -> Option<Process> {
+        let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+        let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+        parse(&stat, &status)
+    }
+
+    fn mark(&self, process: u32) -> Option<Vec<u8>> {
+        static READER: Mutex<Option<Reader>> = Mutex::new(None);
+        let mut reader = READER.lock().unwrap_or_else(PoisonError::into_inner);
+        reader.get_or_insert_with(Reader::start).read(process)
+    }
+}
+
+/// Reads marks on a thread of its own: the kernel has a reader wait while the process changes its memory, and one that
+/// hangs in a driver may do so for ever.
+#[derive(Debug)]
+struct Reader {
+    asked: mpsc::Sender<u32>,
+    read: mpsc::Receiver<Option<Vec<u8>>>,
+    /// Answers that came too late for who had asked.
+    overdue: usize,
+}
+
+impl Reader {
+    fn start() -> Self {
+        let (asked, questions) = mpsc::channel();
+        let (answers, read) = mpsc::channel();
+        thread::spawn(move || {
+            for process in questions {
+                if answers.send(mark_of(process)).is_err() {
+                    return;
+                }
+            }
+        });
+        Self {
+            asked,
+            read,
+            overdue: 0,
+        }
+    }
+
+    fn read(&mut self, process: u32) -> Option<Vec<u8>> {
+        while self.overdue > 0 {
+            self.read.try_recv().ok()?;
+            self.overdue -= 1;
+        }
+        self.asked.send(process).ok()?;
+        let answer = self.read.recv_timeout(READ_WITHIN);
+        self.overdue += usize::from(answer.is_err());
+        answer.ok()?
+    }
+}
+
+fn mark_of(process: u32) -> Option<Vec<u8>> {
+    let folder = format!("/proc/{process}");
+    // In containers all spools have one name.
+    let names = ["PLATFORM_SPOOL", "PLATFORM_RUN_ID"];
+    let [spool, run] = variables_now(Path::new(&folder), names)?;
+    Some([spool?, run?].concat())
+}
+
+/// Of `/proc/N/stat` and `/proc/N/status`.
+fn parse(stat: &str, status: &str) -> Option<Process> {
+    // The command stands in parentheses and may itself hold some, and spaces.
+    let (front, rest) = stat.rsplit_once(')')?;
+    let (_, command) = front.split_once('(')?;
+    let mut fields = rest.split_ascii_whitespace();
+    let _state = fields.next()?;
+    let parent = fields.next()?.parse().ok()?;
+    // Negative or 0 in a foreign pid namespace.
+    let group = fields.next()?.parse().unwrap_or(0);
+    let user_id = status
+        .lines()
+        .find_map(|line| line.strip_prefix("Uid:"))?
+        .split_ascii_whitespace()
+        .next()?
+        .parse()
+        .ok()?;
+    Some(Process {
+        parent,
+        group,
+        user_id,
+        command: command.to_owned(),
+    })
+}
+
+/// How long a company's directory may take to say who somebody is. Until then nobody is told of them.
+const NAMED_WITHIN: Duration = Duration::from_secs(2);
+/// A directory that does not know somebody, or was away, is asked again.
+const NAME_AGAIN: Duration = Duration::from_secs(600);
+
+/// What is known of a user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Name {
+    Known(String),
+    AskedAt(Instant),
+}
+
+/// Names of users by id: those of this machine, and for the others what its name service says.
+#[derive(Debug, Default)]
+pub struct Users {
+    names: Arc<Mutex<BTreeMap<u32, Name>>>,
+}
+
+impl Users {
+    /// Reads `/etc/passwd`.
+    pub fn read() -> Self {
+        let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
+        let names = parse_users(&passwd).into_iter();
+        let names = names.map(|(id, name)| (id, Name::Known(name))).collect();
+        Self {
+            names: Arc::new(Mutex::new(names)),
+        }
+    }
+
+    /// A user's name, or "uid 1000" where nobody knows it; nothing for the moment in which it is asked for. Does not wait.
+    pub fn name(&self, user_id: u32) -> Option<String> {
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        match names.get(&user_id) {
+            Some(Name::Known(name)) => return Some(name.clone()),
+            Some(Name::AskedAt(at)) if at.elapsed() < NAMED_WITHIN => return None,
+            Some(Name::AskedAt(at)) if at.elapsed() < NAME_AGAIN => {
+                return Some(format!("uid {user_id}"));
+            }
+            Some(Name::AskedAt(_)) | None => {}
+        }
+        names.insert(user_id, Name::AskedAt(Instant::now()));
+        let names = Arc::clone(&self.names);
+        thread::spawn(move || {
+            let asked = Command::new("getent")
+                .args(["passwd", &user_id.to_string()])
+                .output();
+            let told = asked.map(|answer| String::from_utf8_lossy(&answer.stdout).into_owned());
+            if let Some(name) = parse_users(&told.unwrap_or_default()).remove(&user_id) {
+                let mut names = names.lock().unwrap_or_else(PoisonError::into_inner);
+                names.insert(user_id, Name::Known(name));
+            }
+        });
+        None
+    }
+}
+
+/// Lines of `/etc/passwd`, which `getent` writes, too.
+fn parse_users(passwd: &str) -> BTreeMap<u32, String> {
+    let entry = |line: &str| {
+        let mut fields = line.split(':');
+        let name = fields.next()?.to_owned();
+        let id = fields.nth(1)?.parse().ok()?;
+        Some((id, name))
+    };
+    let mut names = BTreeMap::new();
+    for (id, name) in passwd.lines().filter_map(entry) {
+        // The first name of an id counts, as it does for the C library.
+        names.entry(id).or_insert(name);
+    }
+    names
+}
+
+/// Whether a process belongs to what began with one of `roots`.
+pub fn own_by_descent(process: u32, roots: &BTreeSet<u32>) -> bool {
+    owner(process, roots, &ProcFolder).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Table(BTreeMap<u32, Process>);
+
+    impl Processes for Table {
+        fn process(&self, process: u32) -> Option<Process> {
+            self.0.get(&process).cloned()
+        }
+
+        fn mark(&self, process: u32) -> Option<Vec<u8>> {
+            let is_of_run = matches!(process, 100 | 104);
+            is_of_run.then(|| b"run-1".to_vec())
+        }
+    }
+
+    fn table(rows: &[(u32, u32, u32)]) -> Table {
+        let row = |(process, parent, group): &(u32, u32, u32)| {
+            let found = Process {
+                parent: *parent,
+                group: *group,
+                user_id: 0,
+                command: "python".to_owned(),
+            };
+            (*process, found)
+        };
+        Table(rows.iter().map(row).collect())
+    }
+
+    #[test]
+    fn a_grandchild_an_orphan_of_the_group_and_a_daemon_are_ours_and_a_notebook_is_not() {
+        let roots = BTreeSet::from([100]);
+        let processes = table(&[
+            (100, 50, 100),
+            (101, 100, 100),
+            (102, 101, 102), // its own group, but a grandchild
+            (103, 1, 100),   // its parent has ended, its group tells
+            (104, 1, 104),   // a daemon, which was started with the run's variables
+            (200, 1, 200),
+            (201, 200, 200),
+        ]);
+        let owner = |process| owner(process, &roots, &processes);
+        assert_eq!([100, 101, 102, 103, 104].map(owner), [Some(100); 5]);
+        assert_eq!([200, 201, 999].map(owner), [None; 3]);
+    }
+
+    #[test]
+    fn a_chain_of_parents_that_never_ends_is_given_up() {
+        let processes = table(&[(7, 8, 7), (8, 7, 8)]);
+        assert_eq!(owner(7, &BTreeSet::from([100]), &processes), None);
+    }
+
+    #[test]
+    fn a_command_with_parentheses_and_spaces_is_read_whole() {
+        let stat = "42 (my (odd) tool) S 7 42 42 0 -1 4194560";
+        let status = "Name:\tmy\nUid:\t1000\t1000\t1000\t1000\n";
+        let expected = Process {
+            parent: 7,
+            group: 42,
+            user_id: 1000,
+            command: "my (odd) tool".to_owned(),
+        };
+        assert_eq!(parse(stat, status), Some(expected));
+        assert_eq!(parse("garbage", status), None);
+    }
+
+    #[test]
+    fn this_very_process_is_found_and_is_its_own_descendant() {
+        let own = std::process::id();
+        assert!(ProcFolder.process(own).is_some());
+        assert_eq!(owner(own, &BTreeSet::from([own]), &ProcFolder), Some(own));
+    }
+
+    #[test]
+    fn users_are_told_by_name_and_strangers_by_number() {
+        let passwd = "root:x:0:0::/root:/bin/sh\nada:x:1000:1000::/:\nalias:x:1000:1::/:\nbad";
+        assert_eq!(parse_users(passwd)[&1000], "ada");
+        // Not read, so that the name service is asked.
+        let users = Users::default();
+        let answer = |user_id| loop {
+            if let Some(name) = users.name(user_id) {
+                return name;
+            }
+            thread::yield_now();
+        };
+        assert_eq!(answer(0), "root");
+        assert_eq!(answer(4_000_000_001), "uid 4000000001");
+    }
+}

@@ -1,0 +1,160 @@
+//! CPU time and memory of all processes of a run, from `/proc`.
+//!
+//! Control groups would be simpler, but a run without a container has one only where the agent may create it.
+
+use super::ownership::{Once, ProcFolder, Process, Processes, owner};
+use agent_core::Key;
+use agent_host::processes::{self, field};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// The unit of times in `/proc/PID/stat`.
+const TICK_US: u64 = 10_000;
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Stat {
+    parent: u32,
+    group: u32,
+    user_id: u32,
+    started_us: u64,
+    /// Includes the children that it has waited for.
+    cpu_us: u64,
+}
+
+impl Stat {
+    fn read(folder: &Path) -> Option<Self> {
+        let stat = fs::read_to_string(folder.join("stat")).ok()?;
+        let ticks: u64 = (14..=17).filter_map(|number| field(&stat, number)).sum();
+        Some(Self {
+            parent: field(&stat, 4)?.try_into().ok()?,
+            group: field(&stat, 5)?.try_into().ok()?,
+            user_id: fs::metadata(folder).ok()?.uid(),
+            started_us: field(&stat, 22)? * TICK_US,
+            cpu_us: ticks * TICK_US,
+        })
+    }
+}
+
+/// A snapshot of processes, by process id.
+#[derive(Debug, Default)]
+pub struct ProcessTree(BTreeMap<u32, Stat>);
+
+impl ProcessTree {
+    /// The processes of each run, given its root processes, from one scan of `/proc`.
+    pub fn scan(roots: &BTreeMap<u32, Key>) -> BTreeMap<Key, Self> {
+        let all = processes::all().filter_map(|(id, folder)| {
+            Some((
+                id.as_raw_nonzero().get().cast_unsigned(),
+                Stat::read(&folder)?,
+            ))
+        });
+        let mut all = Self(all.collect());
+        let root_ids: BTreeSet<u32> = roots.keys().copied().collect();
+        // Older processes belong to no run, which saves reading their environments.
+        let starts = root_ids.iter().filter_map(|id| all.0.get(id));
+        let oldest_us = starts.map(|stat| stat.started_us).min().unwrap_or(u64::MAX);
+        all.0.retain(|_, stat| stat.started_us >= oldest_us);
+        let lookup = Once::of(&all);
+        let mut trees = BTreeMap::<Key, Self>::new();
+        for (id, stat) in &all.0 {
+            if let Some(key) = owner(*id, &root_ids, &lookup).and_then(|root| roots.get(&root)) {
+                trees.entry(*key).or_default().0.insert(*id, *stat);
+            }
+        }
+        trees
+    }
+
+    /// Start of the oldest process, by CLOCK_BOOTTIME.
+    pub fn started_us(&self) -> Option<u64> {
+        self.0.values().map(|stat| stat.started_us).min()
+    }
+
+    /// CPU time used since an earlier snapshot.
+    pub fn cpu_us_since(&self, earlier: &Self) -> u64 {
+        let survivor = |id: u32| {
+            let ancestors = std::iter::successors(Some(id), |id| Some(earlier.0.get(id)?.parent));
+            ancestors.take(earlier.0.len()).find(|id| {
+                let both = self.0.get(id).zip(earlier.0.get(id));
+                both.is_some_and(|(now, then)| now.started_us == then.started_us)
+            })
+        };
+        // The time of an exited process reappears in the ancestor that waited for it, and must not count twice.
+        let mut counted = BTreeMap::<u32, u64>::new();
+        for (id, stat) in &earlier.0 {
+            if let Some(survivor) = survivor(*id) {
+                *counted.entry(survivor).or_default() += stat.cpu_us;
+            }
+        }
+        let new_us = |(id, stat): (&u32, &Stat)| {
+            stat.cpu_us
+                .saturating_sub(counted.get(id).copied().unwrap_or(0))
+        };
+        self.0.iter().map(new_us).sum()
+    }
+
+    /// Resident memory. Several processes count by proportional set size, because forked workers share most pages.
+    pub fn memory_kib(&self) -> u64 {
+        let of_process = |id: &u32| {
+            let read = |file: &str, name: &str| -> Option<u64> {
+                let text = fs::read_to_string(format!("/proc/{id}/{file}")).ok()?;
+                let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+                value.split_whitespace().next()?.parse().ok()
+            };
+            let proportional = (self.0.len() > 1).then(|| read("smaps_rollup", "Pss:"));
+            proportional.flatten().or_else(|| read("status", "VmRSS:"))
+        };
+        self.0.keys().filter_map(of_process).sum()
+    }
+}
+
+impl Processes for ProcessTree {
+    fn process(&self, process: u32) -> Option<Process> {
+        self.0.get(&process).map(|stat| Process {
+            parent: stat.parent,
+            group: stat.group,
+            user_id: stat.user_id,
+            command: String::new(),
+        })
+    }
+
+    fn mark(&self, process: u32) -> Option<Vec<u8>> {
+        ProcFolder.mark(process)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// From process id, parent, start and CPU time.
+    fn tree(processes: &[(u32, u32, u64, u64)]) -> ProcessTree {
+        let stats = processes.iter().map(|&(id, parent, started_us, cpu_us)| {
+            (
+                id,
+                Stat {
+                    parent,
+                    started_us,
+                    cpu_us,
+                    ..Stat::default()
+                },
+            )
+        });
+        ProcessTree(stats.collect())
+    }
+
+    #[test]
+    fn cpu_time_of_exited_processes_counts_once() {
+        let family = tree(&[(10, 1, 0, 5), (11, 10, 0, 20), (12, 11, 0, 100)]);
+        assert_eq!(family.cpu_us_since(&ProcessTree::default()), 125);
+        assert_eq!(family.cpu_us_since(&family), 0);
+        assert_eq!(tree(&[(10, 1, 0, 132)]).cpu_us_since(&family), 7);
+        // An orphan takes its time with it, and its id is reused.
+        let with_orphan = tree(&[(10, 1, 0, 5), (11, 1, 0, 900)]);
+        assert_eq!(
+            tree(&[(10, 1, 0, 8), (11, 10, 7, 4)]).cpu_us_since(&with_orphan),
+            7
+        );
+    }
+}

@@ -1,0 +1,366 @@
+//! What can be read of a device, under the names that DCGM's exporter gives it, so that boards drawn for that show
+//! ours, too (<https://docs.nvidia.com/datacenter/dcgm/latest/dcgm-api/dcgm-api-field-ids.html>).
+
+use nvml_wrapper::sys_exports::field_id as field;
+
+/// Something that can be read of a device; its unit stands in [`Quantity::ALL`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Quantity {
+    /// Time in which a kernel ran.
+    Utilization,
+    /// Time in which memory was read or written.
+    MemoryUtilization,
+    /// Memory in all.
+    MemoryTotal,
+    /// Memory in use.
+    MemoryUsed,
+    /// Memory that the driver keeps.
+    MemoryReserved,
+    /// Memory that nobody uses.
+    MemoryFree,
+    /// Power drawn.
+    Power,
+    /// Energy since the driver was loaded.
+    Energy,
+    /// Temperature of the core.
+    Temperature,
+    /// Temperature of the memory.
+    MemoryTemperature,
+    /// Clock of the multiprocessors.
+    SmClock,
+    /// Clock of the memory.
+    MemoryClock,
+    /// Bits of `nvmlClocksThrottleReasons`.
+    ThrottleReasons,
+    /// The last critical error that the driver told of.
+    LastXid,
+    /// Errors since the driver was loaded that ECC mended.
+    CorrectedErrors,
+    /// Errors since the driver was loaded that ECC could not mend.
+    UncorrectedErrors,
+    /// The same over the device's life.
+    CorrectedErrorsEver,
+    /// The same over the device's life.
+    UncorrectedErrorsEver,
+    /// Pages given up for errors that ECC mended.
+    PagesRetiredCorrected,
+    /// Pages given up for errors that it could not mend.
+    PagesRetiredUncorrected,
+    /// Pages that will be given up at the next start of the driver.
+    PagesPending,
+    /// Rows replaced for errors that ECC mended.
+    RowsRemappedCorrected,
+    /// Rows replaced for errors that it could not mend.
+    RowsRemappedUncorrected,
+    /// Rows that will be replaced at the next reset.
+    RowsPending,
+    /// A row could not be replaced.
+    RemapFailed,
+    /// What the driver wants done about the device, a number of `nvmlDeviceGpuRecoveryAction_t`.
+    RecoveryAction,
+    /// Packets that PCIe sent again.
+    PcieReplays,
+    /// Sent over PCIe.
+    PcieSent,
+    /// Received over PCIe.
+    PcieReceived,
+    /// Sent over all NVLinks.
+    NvlinkSent,
+    /// Received over all NVLinks.
+    NvlinkReceived,
+}
+
+/// What is known of a [`Quantity`].
+#[derive(Debug, Clone, Copy)]
+pub struct About {
+    /// Which.
+    pub quantity: Quantity,
+    /// As DCGM's exporter called it before 4.9.0, and other releases may still.
+    pub name: &'static str,
+    /// For people, with its unit.
+    pub help: &'static str,
+    /// It only grows.
+    pub is_counter: bool,
+    /// Where `nvmlDeviceGetFieldValues` has it: all such are read in one call.
+    pub(crate) field: Option<u32>,
+}
+
+const fn gauge(quantity: Quantity, name: &'static str, help: &'static str) -> About {
+    About {
+        quantity,
+        name,
+        help,
+        is_counter: false,
+        field: None,
+    }
+}
+
+const fn field(
+    quantity: Quantity,
+    name: &'static str,
+    help: &'static str,
+    is_counter: bool,
+    field: u32,
+) -> About {
+    About {
+        quantity,
+        name,
+        help,
+        is_counter,
+        field: Some(field),
+    }
+}
+
+/// A reading in another unit.
+type Converted = fn(f64) -> f64;
+
+impl Quantity {
+    /// What the driver counts, and is told by the second.
+    pub(crate) const TRAFFIC: [Self; 2] = [Self::NvlinkSent, Self::NvlinkReceived];
+
+    /// Whether each instance that is cut from a board has its own, which the board's says nothing of.
+    pub(crate) fn is_of_each(self) -> bool {
+        matches!(self, Self::Utilization | Self::MemoryUtilization)
+    }
+
+    /// Its name in releases of DCGM's exporter from 4.9.0 on, and a reading in the unit that it has there. Absent: it was not
+    /// renamed (<https://github.com/NVIDIA/dcgm-exporter/releases>).
+    pub(crate) fn renamed(self) -> Option<(&'static str, Converted)> {
+        let same = |value| value;
+        let ratio = |percent| percent / 100.0;
+        let bytes = |mib| mib * 1_048_576.0;
+        let hertz = |megahertz| megahertz * 1_000_000.0;
+        let joules = |millijoules| millijoules / 1_000.0;
+        let renamed: (_, Converted) = match self {
+            Self::Utilization => ("DCGM_FI_DEV_GPU_UTIL_RATIO", ratio),
+            Self::MemoryUtilization => ("DCGM_FI_DEV_MEMORY_UTIL_RATIO", ratio),
+            Self::MemoryTotal => ("DCGM_FI_DEV_FB_CAPACITY_BYTES", bytes),
+            Self::MemoryUsed => ("DCGM_FI_DEV_FB_USED_BYTES", bytes),
+            Self::MemoryReserved => ("DCGM_FI_DEV_FB_RESERVED_BYTES", bytes),
+            Self::MemoryFree => ("DCGM_FI_DEV_FB_FREE_BYTES", bytes),
+            Self::Power => ("DCGM_FI_DEV_BOARD_POWER_WATTS", same),
+            Self::Energy => ("DCGM_FI_DEV_GPU_ENERGY_JOULES_TOTAL", joules),
+            Self::Temperature => ("DCGM_FI_DEV_GPU_TEMP_CELSIUS", same),
+            Self::MemoryTemperature => ("DCGM_FI_DEV_MEMORY_TEMP_CELSIUS", same),
+            Self::SmClock => ("DCGM_FI_DEV_SM_CLOCK_HERTZ", hertz),
+            Self::MemoryClock => ("DCGM_FI_DEV_MEMORY_CLOCK_HERTZ", hertz),
+            Self::LastXid => ("DCGM_FI_DEV_XID_ERROR", same),
+            Self::PagesRetiredCorrected => ("DCGM_FI_DEV_PAGE_RETIRED_SBE_TOTAL", same),
+            Self::PagesRetiredUncorrected => ("DCGM_FI_DEV_PAGE_RETIRED_DBE_TOTAL", same),
+            Self::PagesPending => ("DCGM_FI_DEV_PAGE_RETIRED_PENDING", same),
+            Self::RowsRemappedCorrected => ("DCGM_FI_DEV_ROW_REMAP_CORRECTABLE_TOTAL", same),
+            Self::RowsRemappedUncorrected => ("DCGM_FI_DEV_ROW_REMAP_UNCORRECTABLE_TOTAL", same),
+            Self::RemapFailed => ("DCGM_FI_DEV_ROW_REMAP_FAILED", same),
+            Self::PcieReplays => ("DCGM_FI_DEV_PCIE_REPLAY_TOTAL", same),
+            Self::PcieSent => ("DCGM_FI_PROF_PCIE_TX_BYTES_PER_SECOND", same),
+            Self::PcieReceived => ("DCGM_FI_PROF_PCIE_RX_BYTES_PER_SECOND", same),
+            Self::NvlinkSent => ("DCGM_FI_PROF_NVLINK_TX_BYTES_PER_SECOND", same),
+            Self::NvlinkReceived => ("DCGM_FI_PROF_NVLINK_RX_BYTES_PER_SECOND", same),
+            Self::ThrottleReasons
+            | Self::CorrectedErrors
+            | Self::UncorrectedErrors
+            | Self::CorrectedErrorsEver
+            | Self::UncorrectedErrorsEver
+            | Self::RowsPending
+            | Self::RecoveryAction => return None,
+        };
+        Some(renamed)
+    }
+
+    /// Every quantity, in the order of the enumeration.
+    pub const ALL: [About; 31] = {
+        use Quantity as Q;
+        [
+            gauge(
+                Q::Utilization,
+                "DCGM_FI_DEV_GPU_UTIL",
+                "GPU utilization, percent",
+            ),
+            gauge(
+                Q::MemoryUtilization,
+                "DCGM_FI_DEV_MEM_COPY_UTIL",
+                "Memory bandwidth utilization, percent",
+            ),
+            gauge(Q::MemoryTotal, "DCGM_FI_DEV_FB_TOTAL", "Memory in all, MiB"),
+            gauge(Q::MemoryUsed, "DCGM_FI_DEV_FB_USED", "Memory in use, MiB"),
+            gauge(
+                Q::MemoryReserved,
+                "DCGM_FI_DEV_FB_RESERVED",
+                "Memory that the driver keeps, MiB",
+            ),
+            gauge(Q::MemoryFree, "DCGM_FI_DEV_FB_FREE", "Free memory, MiB"),
+            gauge(Q::Power, "DCGM_FI_DEV_POWER_USAGE", "Power drawn, W"),
+            field(
+                Q::Energy,
+                "DCGM_FI_DEV_TOTAL_ENERGY_CONSUMPTION",
+                "Energy since the driver was loaded, mJ",
+                true,
+                field::NVML_FI_DEV_TOTAL_ENERGY_CONSUMPTION,
+            ),
+            gauge(
+                Q::Temperature,
+                "DCGM_FI_DEV_GPU_TEMP",
+                "Temperature of the core, degrees Celsius",
+            ),
+            field(
+                Q::MemoryTemperature,
+                "DCGM_FI_DEV_MEMORY_TEMP",
+                "Temperature of the memory, degrees Celsius",
+                false,
+                field::NVML_FI_DEV_MEMORY_TEMP,
+            ),
+            gauge(
+                Q::SmClock,
+                "DCGM_FI_DEV_SM_CLOCK",
+                "Clock of the multiprocessors, MHz",
+            ),
+            gauge(
+                Q::MemoryClock,
+                "DCGM_FI_DEV_MEM_CLOCK",
+                "Clock of the memory, MHz",
+            ),
+            gauge(
+                Q::ThrottleReasons,
+                "DCGM_FI_DEV_CLOCKS_EVENT_REASONS",
+                "Why clocks are held back, bits of nvmlClocksThrottleReasons",
+            ),
+            gauge(
+                Q::LastXid,
+                "DCGM_FI_DEV_XID_ERRORS",
+                "The last XID error that was seen",
+            ),
+            field(
+                Q::CorrectedErrors,
+                "DCGM_FI_DEV_ECC_SBE_VOL_TOTAL",
+                "Errors since the driver was loaded that ECC mended",
+                true,
+                field::NVML_FI_DEV_ECC_SBE_VOL_TOTAL,
+            ),
+            field(
+                Q::UncorrectedErrors,
+                "DCGM_FI_DEV_ECC_DBE_VOL_TOTAL",
+                "Errors since the driver was loaded that ECC could not mend",
+                true,
+                field::NVML_FI_DEV_ECC_DBE_VOL_TOTAL,
+            ),
+            field(
+                Q::CorrectedErrorsEver,
+                "DCGM_FI_DEV_ECC_SBE_AGG_TOTAL",
+                "Errors over the device's life that ECC mended",
+                true,
+                field::NVML_FI_DEV_ECC_SBE_AGG_TOTAL,
+            ),
+            field(
+                Q::UncorrectedErrorsEver,
+                "DCGM_FI_DEV_ECC_DBE_AGG_TOTAL",
+                "Errors over the device's life that ECC could not mend",
+                true,
+                field::NVML_FI_DEV_ECC_DBE_AGG_TOTAL,
+            ),
+            field(
+                Q::PagesRetiredCorrected,
+                "DCGM_FI_DEV_RETIRED_SBE",
+                "Pages given up for errors that ECC mended",
+                true,
+                field::NVML_FI_DEV_RETIRED_SBE,
+            ),
+            field(
+                Q::PagesRetiredUncorrected,
+                "DCGM_FI_DEV_RETIRED_DBE",
+                "Pages given up for errors that ECC could not mend",
+                true,
+                field::NVML_FI_DEV_RETIRED_DBE,
+            ),
+            field(
+                Q::PagesPending,
+                "DCGM_FI_DEV_RETIRED_PENDING",
+                "Pages that will be given up when the driver starts again",
+                false,
+                field::NVML_FI_DEV_RETIRED_PENDING,
+            ),
+            field(
+                Q::RowsRemappedCorrected,
+                "DCGM_FI_DEV_CORRECTABLE_REMAPPED_ROWS",
+                "Rows replaced for errors that ECC mended",
+                true,
+                field::NVML_FI_DEV_REMAPPED_COR,
+            ),
+            field(
+                Q::RowsRemappedUncorrected,
+                "DCGM_FI_DEV_UNCORRECTABLE_REMAPPED_ROWS",
+                "Rows replaced for errors that ECC could not mend",
+                true,
+                field::NVML_FI_DEV_REMAPPED_UNC,
+            ),
+            field(
+                Q::RowsPending,
+                "DCGM_FI_DEV_ROW_REMAP_PENDING",
+                "Rows will be replaced at the next reset",
+                false,
+                field::NVML_FI_DEV_REMAPPED_PENDING,
+            ),
+            field(
+                Q::RemapFailed,
+                "DCGM_FI_DEV_ROW_REMAP_FAILURE",
+                "A row could not be replaced",
+                false,
+                field::NVML_FI_DEV_REMAPPED_FAILURE,
+            ),
+            field(
+                Q::RecoveryAction,
+                "DCGM_FI_DEV_GPU_RECOVERY_ACTION",
+                "What the driver wants done: nothing (0), a reset (1), a restart (2)",
+                false,
+                field::NVML_FI_DEV_GET_GPU_RECOVERY_ACTION,
+            ),
+            field(
+                Q::PcieReplays,
+                "DCGM_FI_DEV_PCIE_REPLAY_COUNTER",
+                "Packets that PCIe sent again",
+                true,
+                field::NVML_FI_DEV_PCIE_REPLAY_COUNTER,
+            ),
+            gauge(
+                Q::PcieSent,
+                "DCGM_FI_PROF_PCIE_TX_BYTES",
+                "Sent over PCIe, bytes a second",
+            ),
+            gauge(
+                Q::PcieReceived,
+                "DCGM_FI_PROF_PCIE_RX_BYTES",
+                "Received over PCIe, bytes a second",
+            ),
+            gauge(
+                Q::NvlinkSent,
+                "DCGM_FI_PROF_NVLINK_TX_BYTES",
+                "Sent over all NVLinks, bytes a second",
+            ),
+            gauge(
+                Q::NvlinkReceived,
+                "DCGM_FI_PROF_NVLINK_RX_BYTES",
+                "Received over all NVLinks, bytes a second",
+            ),
+        ]
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_quantity_stands_in_the_table_once_and_under_one_name() {
+        for (place, about) in Quantity::ALL.iter().enumerate() {
+            assert_eq!(about.quantity as usize, place, "{}", about.name);
+            let renamed = |one: &About| Some(one.quantity.renamed()?.0);
+            let names = Quantity::ALL.iter();
+            let names = names
+                .flat_map(|one| [Some(one.name), renamed(one)])
+                .flatten();
+            for name in [Some(about.name), renamed(about)].into_iter().flatten() {
+                let same = names.clone().filter(|other| *other == name);
+                assert_eq!(same.count(), 1, "{name}");
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What the coordinator is told at once: the readings of some seconds as one.
+//!
+//! Pure. Use is the mean over them, so that none between two messages is missed; of everything else the last reading
+//! counts.
+
+use super::{Quantity, Sample};
+use std::collections::BTreeMap;
+
+/// Of these the mean is told.
+const AVERAGED: [Quantity; 3] = [
+    Quantity::Utilization,
+    Quantity::MemoryUtilization,
+    Quantity::Power,
+];
+
+/// The readings since the coordinator was last told.
+#[derive(Debug, Default)]
+pub struct Window {
+    last: Option<Sample>,
+    /// Sum and number of the readings of each device.
+    sums: BTreeMap<(String, Quantity), (f64, u32)>,
+}
+
+impl Window {
+    /// Takes one more.
+    pub fn add(&mut self, sample: Sample) {
+        for device in &sample.devices {
+            for quantity in AVERAGED {
+                if let Some(value) = device.value(quantity) {
+                    let sum = self.sums.entry((device.device.clone(), quantity));
+                    let (sum, count) = sum.or_default();
+                    *sum += value;
+                    *count += 1;
+                }
+            }
+        }
+        self.last = Some(sample);
+    }
+
+    /// All of them as one, and begins anew.
+    pub fn take(&mut self) -> Option<Sample> {
+        let mut sample = self.last.take()?;
+        for ((id, quantity), (sum, count)) in std::mem::take(&mut self.sums) {
+            let mut devices = sample.devices.iter_mut();
+            // What cannot be read now is not told by what could be read before.
+            if let Some(value) = devices
+                .find(|device| device.device == id)
+                .and_then(|device| device.values.get_mut(&quantity))
+            {
+                *value = sum / f64::from(count);
+            }
+        }
+        Some(sample)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::DeviceSample;
+    use super::*;
+
+    fn sample(values: &[(Quantity, f64)]) -> Sample {
+        Sample {
+            devices: vec![DeviceSample {
+                device: "GPU-1".to_owned(),
+                values: values.iter().copied().collect(),
+                ..DeviceSample::default()
+            }],
+            ..Sample::default()
+        }
+    }
+
+    #[test]
+    fn use_is_the_mean_of_the_window_and_a_temperature_the_last_one() {
+        use Quantity::{Temperature, Utilization};
+        let mut window = Window::default();
+        assert_eq!(window.take(), None);
+        for (used, degrees) in [(100.0, 50.0), (0.0, 60.0), (50.0, 55.0)] {
+            window.add(sample(&[(Utilization, used), (Temperature, degrees)]));
+        }
+        let told = window.take();
+        assert_eq!(
+            told,
+            Some(sample(&[(Utilization, 50.0), (Temperature, 55.0)]))
+        );
+        assert_eq!(window.take(), None, "it begins anew");
+        // A driver that hangs at the end leaves nothing to tell.
+        window.add(sample(&[(Utilization, 100.0)]));
+        window.add(sample(&[]));
+        assert_eq!(window.take(), Some(sample(&[])));
+    }
+}
