@@ -70,7 +70,7 @@ pub(super) struct Free {
 }
 
 /// Nodes in equal state.
-struct Class {
+pub(crate) struct Class {
     pub(super) state: Arc<NodeState>,
     pub(super) worth: i64,
     /// Each by its order, with its position.

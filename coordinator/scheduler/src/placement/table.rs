@@ -512,7 +512,7 @@ pub(super) struct Offer {
     /// How many come until as much was asked for as the cluster has.
     pub(super) comes: f64,
     /// Its part of all that come.
-    part: f64,
+    pub(crate) part: f64,
     /// What it is worth at most: the thousandths of devices that it fills.
     pub(super) most_milli: f64,
     /// What it is worth.
