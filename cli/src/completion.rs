@@ -16,7 +16,7 @@ pub fn run(printer: &Printer, args: &Completion) -> Outcome {
 /// Prints the reference page of the command line, or that of the HTTP API.
 pub fn print_reference(printer: &Printer, http: bool) -> Outcome {
     printer.text(&match http {
-        true => coordinator::http_reference(),
+        true => coordinator_api::reference(),
         false => reference(),
     });
     Ok(exit::DONE)

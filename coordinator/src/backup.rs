@@ -1,12 +1,13 @@
 //! What is left after a loss: backups of the replicated state, looked into or made the beginning of a new
 //! cluster, and the log of a coordinator that must go on without a majority.
 
-use crate::member::{Member, MemberError, check_unused};
-use crate::storage::{Beginning, RealDisk, Store, StoreError, load_snapshot, save_first_snapshot};
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, Entry};
+use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::state::{Event, State};
+use coordinator_driver::storage::{
+    Beginning, RealDisk, Store, StoreError, load_snapshot, save_first_snapshot,
+};
 use coordinator_replica::{Restored, decode_entry};
+use coordinator_services::credentials::member::{Member, MemberError, check_unused};
 use raft::eraftpb::{EntryType, SnapshotMetadata};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -136,7 +137,7 @@ pub fn recover(data_folder: &Path, reason: &str) -> Result<Survivor, BackupError
     if let Some(Event::Rejected { refusal }) = state.apply(metadata.index, &entry).first() {
         return Err(BackupError::Refused(refusal.message.clone()));
     }
-    state.begin_anew(crate::now_us());
+    state.begin_anew(coordinator_driver::now_us());
     let (folder, anew) = (data_folder.join("raft"), data_folder.join("raft.recovered"));
     let before = data_folder.join(format!("raft.before-{}", metadata.index));
     save_first_snapshot(&anew, survivor.id, &metadata, &state)?;
@@ -188,7 +189,7 @@ pub fn restore(
     let (metadata, mut state) = load_snapshot(file)?;
     // Whoever belonged to the old cluster is certified by another authority.
     state.leave_cluster();
-    state.begin_anew(crate::now_us());
+    state.begin_anew(coordinator_driver::now_us());
     let folder = data_folder.join("raft");
     save_first_snapshot(&folder, 1, &metadata, &state)?;
     // Opened once, so that what is wrong is said now and not at the first start.

@@ -4,142 +4,50 @@
 //! leader does and serves one port. Architecture invariant: nothing here decides; rules live in
 //! `coordinator-core`, and this crate only performs effects and converts at the edge.
 
-mod adoption;
-mod api;
 pub mod backup;
-mod blobs;
-pub mod calendar;
-mod channels;
-mod convert_agent;
-mod cron;
-pub mod driver;
-mod leader;
-mod listener;
-pub mod member;
-mod model_numbers;
-mod peers;
-mod run_tokens;
-mod seal;
-mod secrets;
-mod sessions;
-mod sign_on;
-pub mod storage;
-mod support;
-mod token_uses;
-mod traffic;
-mod visits;
+mod config;
+mod error;
+pub mod leader;
+mod local_tokens;
+mod model_versions;
 
-/// How a client reads a period's history, with the conversions that wrote it.
-pub mod history {
-    pub use crate::api::{array_from_http, read_frame, run_from_http};
-}
+pub use config::{CoordinatorConfig, DEFAULT_LEASE, LEASES};
+pub use error::CoordinatorError;
 
-/// What a leader decides, without the loops that ask for it: the simulator of whole clusters asks by a
-/// clock of its own.
-pub mod duties {
-    pub use crate::convert_agent::report;
-    pub use crate::leader::dispatch::{Concerned, changes, everything};
-    pub use crate::leader::leases::{LeaseClock, due};
-    pub use crate::leader::membership::{Step, next_step};
-}
-
-use crate::blobs::{Blobs, Replication};
-use crate::driver::{DriverConfig, DriverHandle, DriverThread};
-use crate::member::Member;
-use crate::peers::{PeerMessages, Peers};
-use crate::run_tokens::RunTokens;
-use crate::seal::Seal;
-pub use api::{LARGEST_BLOB_BYTES, http_reference};
-use coordinator_admission::policy::Role;
+use coordinator_api::server::forwarding::PassingOn;
+use coordinator_api::server::login_tickets::Logins;
+use coordinator_api::server::rejections::Refusals;
+use coordinator_api::server::session_codes::Codes;
+use coordinator_api::server::{App, Parts, listener};
+use coordinator_api::{found, post_weekly, router};
+use coordinator_driver::peers::{PeerMessages, Peers};
+use coordinator_driver::{DriverConfig, DriverHandle, DriverThread};
 use coordinator_replica::ReplicaConfig;
+use coordinator_services::agents::exec::Visits;
+use coordinator_services::agents::sessions;
+use coordinator_services::blobs::{Blobs, Replication};
+use coordinator_services::credentials::encryption::{self, Seal};
+use coordinator_services::credentials::member::{self, Member};
+use coordinator_services::credentials::run_tokens::RunTokens;
+use coordinator_services::credentials::sso::SignOnClient;
+use coordinator_services::credentials::token_uses;
+use coordinator_services::private_files::{FileError, private_folder};
+use coordinator_services::traffic;
 use coordinator_tracking::{BlobStore, DiskReserve, Tracking};
 pub use coordinator_tracking::{Database, check_dump, check_path};
-use metrics_exporter_prometheus::PrometheusHandle;
+use local_tokens::LocalTokens;
+use model_versions::numbering;
 pub use platform_transport::Certificate;
 use std::net::SocketAddr;
-use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-/// Version of this program: decisions say which made them.
-pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-
 /// Open requests may take so long to finish when the process is asked to stop.
 const STOP_BOUND: Duration = Duration::from_millis(500);
-
-/// How a coordinator runs.
-#[derive(Debug, Clone)]
-pub struct CoordinatorConfig {
-    /// Everything it keeps lies beneath.
-    pub data_folder: PathBuf,
-    /// Where the tracking store stands, when not in an SQLite of its own beneath.
-    pub database: Option<Database>,
-    /// Where to listen; loopback only, but for a member of a cluster.
-    pub listen: SocketAddr,
-    /// What browsers are shown by a member of a cluster.
-    pub certificate: Option<Certificate>,
-    /// Lease granted to agents.
-    pub lease: Duration,
-    /// User that the local administrator's token speaks for.
-    pub local_user: String,
-    /// Renders the process's metrics, when it records any.
-    pub metrics: Option<PrometheusHandle>,
-}
-
-/// Lease granted to agents unless told otherwise: an agent may be unheard for so long before its
-/// runs are stopped and started elsewhere.
-pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
-/// Leases that may be granted: with less a busy node loses its runs to a hiccup, and with more a dead one
-/// keeps them for longer than anybody waits.
-pub const LEASES: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
-
-/// Why a coordinator could not start or had to stop.
-#[derive(Debug, thiserror::Error)]
-pub enum CoordinatorError {
-    /// It would have been reachable from other machines, in clear text.
-    #[error(
-        "will not listen on {address}: it is not a loopback address, and only a member of a cluster has TLS"
-    )]
-    NotLoopback {
-        /// Asked for.
-        address: SocketAddr,
-    },
-    /// The port is taken, or may not be used.
-    #[error("cannot listen on {address}: {source}")]
-    Listen {
-        /// Asked for.
-        address: SocketAddr,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// A file or folder of its own.
-    #[error("{}: {source}", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The replicated log.
-    #[error("the log cannot be opened: {0}")]
-    Log(#[from] storage::StoreError),
-    /// The tracking store.
-    #[error("the tracking store cannot be opened: {0}")]
-    Tracking(#[from] coordinator_tracking::TrackingError),
-    /// The artifact store.
-    #[error("the artifact store cannot be opened: {0}")]
-    Blobs(#[from] coordinator_tracking::BlobError),
-    /// Its standing in a cluster.
-    #[error(transparent)]
-    Member(#[from] Box<member::MemberError>),
-    /// It could not become ready.
-    #[error("the coordinator could not become ready: {0}")]
-    Start(String),
-}
 
 /// A coordinator that is serving.
 pub struct Coordinator {
@@ -193,12 +101,12 @@ pub async fn start(
     let reserve = |name: &str| {
         let path = folder.join(name);
         DiskReserve::new(&path, &raft_folder, log_floor_bytes)
-            .map_err(|source| CoordinatorError::File { path, source })
+            .map_err(|source| FileError { path, source })
     };
-    let (mut peers, mut passing_on) = (None, None);
+    let (mut peers, mut to_leader) = (None, None);
     if let Some(member) = &member {
         let connector = member.connector().map_err(member_error)?;
-        passing_on = Some(api::PassingOn::new(connector.clone()));
+        to_leader = Some(connector.clone());
         let to_peers = Peers::new(
             member.card.id,
             connector,
@@ -210,9 +118,10 @@ pub async fn start(
         driver_config.send = to_peers.sender();
         peers = Some(to_peers);
     }
-    let (driver, thread) = tokio::task::spawn_blocking(move || driver::start(driver_config))
-        .await
-        .map_err(|error| CoordinatorError::Start(error.to_string()))??;
+    let (driver, thread) =
+        tokio::task::spawn_blocking(move || coordinator_driver::start(driver_config))
+            .await
+            .map_err(|error| CoordinatorError::Start(error.to_string()))??;
     if let Some(peers) = &peers {
         peers.begin(driver.clone());
     }
@@ -228,7 +137,7 @@ pub async fn start(
     if config.database.is_none() {
         tracking = tracking.with_reserve(reserve("tracking")?);
     }
-    tracking = tracking.numbered_by(model_numbers::numbering(&driver));
+    tracking = tracking.numbered_by(numbering(&driver));
     let local_blobs = BlobStore::open(&folder.join("blobs")).await?;
     let local_blobs = local_blobs.with_reserve(reserve("blobs")?);
     let blobs = Blobs::new(local_blobs.clone(), peers);
@@ -240,10 +149,10 @@ pub async fn start(
         tracking.clone(),
     ));
     let tokens = LocalTokens::of(&driver, member.as_deref(), &config).await?;
-    let run_tokens = RunTokens::new(&seal::material(member.as_deref(), folder)?);
+    let run_tokens = RunTokens::new(&encryption::material(member.as_deref(), folder)?);
     let hub = sessions::Hub::new(run_tokens.clone());
     let traffic = traffic::Traffic::default();
-    let sign_on = Arc::new(sign_on::SignOnClient::new(seal.clone()));
+    let sign_on = Arc::new(SignOnClient::new(seal.clone()));
     let token_uses = token_uses::TokenUses::default();
     let loops = leader::run(
         driver.clone(),
@@ -258,16 +167,15 @@ pub async fn start(
         config.lease,
         shutdown.clone(),
     );
-    let app = api::App::new(api::Parts {
+    let app = App::new(Parts {
         member: member.clone(),
-        passing_on,
         traffic,
-        refusals: api::Refusals::default(),
-        codes: api::Codes::default(),
-        logins: api::Logins::default(),
+        refusals: Refusals::default(),
+        codes: Codes::default(),
+        logins: Logins::default(),
         sign_on,
         token_uses,
-        visits: visits::Visits::default(),
+        visits: Visits::default(),
         seal,
         run_tokens,
         driver: driver.clone(),
@@ -278,7 +186,8 @@ pub async fn start(
         lease: config.lease,
         metrics: config.metrics.clone(),
     });
-    let mut router = api::router(app.clone());
+    let passing_on = to_leader.map(|connector| PassingOn::new(driver.clone(), connector));
+    let mut router = coordinator_api::router(app.clone(), passing_on, coordinator_mlflow::routes());
     let mut tls = None;
     let mut background = JoinSet::new();
     background.spawn(loops);
@@ -290,7 +199,7 @@ pub async fn start(
     });
     let posting = shutdown
         .clone()
-        .run_until_cancelled_owned(api::post_weekly(app.clone()));
+        .run_until_cancelled_owned(post_weekly(app.clone()));
     background.spawn(async move { posting.await.unwrap_or_default() });
     if let Some(member) = member {
         let messages = PeerMessages::service(driver.clone(), local_blobs, raft_folder, disk);
@@ -301,7 +210,7 @@ pub async fn start(
         tls = Some(acceptor);
         // Later it need not lead, nor know yet all that was agreed on.
         if member.is_founder() && !member.has_begun(folder) {
-            api::found(&app, &member)
+            found(&app, &member)
                 .await
                 .map_err(|error| CoordinatorError::Start(error.body.message))?;
         }
@@ -336,54 +245,12 @@ fn member_error(error: impl Into<member::MemberError>) -> CoordinatorError {
     CoordinatorError::Member(Box::new(error.into()))
 }
 
-/// Secrets kept in files of this machine.
-struct LocalTokens {
-    admin: Option<String>,
-    agent: Option<String>,
-    gateway: Option<String>,
-}
-
-impl LocalTokens {
-    /// A coordinator alone has both. Of a cluster the first has the administrator's, made when it
-    /// begins: later it may not lead, and only reads it.
-    async fn of(
-        driver: &DriverHandle,
-        member: Option<&Member>,
-        config: &CoordinatorConfig,
-    ) -> Result<Self, CoordinatorError> {
-        let folder = &config.data_folder;
-        let path = folder.join("admin.token");
-        if member.is_some_and(|member| !member.is_founder() || member.has_begun(folder)) {
-            let kept = std::fs::read_to_string(&path).ok();
-            let admin = kept.map(|secret| secret.trim().to_owned());
-            return Ok(Self {
-                admin,
-                agent: None,
-                gateway: None,
-            });
-        }
-        let user = &config.local_user;
-        let admin = secrets::ensure_local_token(driver, &path, user, Role::PlatformAdmin).await?;
-        if member.is_some() {
-            return Ok(Self {
-                admin: Some(admin),
-                agent: None,
-                gateway: None,
-            });
-        }
-        let path = folder.join("agent.token");
-        let agent = secrets::ensure_local_token(driver, &path, "agent", Role::Agent).await?;
-        let path = folder.join("gateway.token");
-        let gateway = secrets::ensure_local_token(driver, &path, "gateway", Role::Gateway).await?;
-        Ok(Self {
-            admin: Some(admin),
-            agent: Some(agent),
-            gateway: Some(gateway),
-        })
-    }
-}
-
 impl Coordinator {
+    /// Reads the replicated state and proposes commands, without going through the API.
+    pub fn driver(&self) -> &DriverHandle {
+        &self.driver
+    }
+
     /// Runs that have not ended: they go on when this process stops, and are adopted by the next.
     pub fn live_runs(&self) -> usize {
         self.driver.read(|state| state.live().len())
@@ -405,26 +272,4 @@ impl Coordinator {
             .await
             .map_err(|error| CoordinatorError::Start(error.to_string()))
     }
-}
-
-/// Microseconds since the Unix epoch. What goes into the log is stamped by the driver, which never lets
-/// it go back.
-pub(crate) fn now_us() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| {
-            u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-        })
-}
-
-fn private_folder(folder: &Path) -> Result<(), CoordinatorError> {
-    use std::os::unix::fs::DirBuilderExt as _;
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)
-        .map_err(|source| CoordinatorError::File {
-            path: folder.to_owned(),
-            source,
-        })
 }

@@ -75,7 +75,9 @@ fn every_phrase_that_names_a_cause_is_in_a_message() {
         "cli/src/local",
         "cli/project/src/pack",
         "coordinator/core/src",
-        "coordinator/src",
+        "coordinator/api/src",
+        "coordinator/driver/src",
+        "coordinator/services/src",
     ] {
         crate::tests::hints::sources(&root.join(folder), &mut files);
     }

@@ -2,9 +2,9 @@
 //! budget's period) does so with the first log entry after it, and this proposes one when none comes.
 //! While runs hold something it also does so each minute, so that the log says until when the platform was at work.
 
-use super::LEADER;
-use crate::driver::DriverHandle;
 use coordinator_core::commands::Command;
+use coordinator_driver::DriverHandle;
+use platform_spec::LEADER;
 use std::time::Duration;
 
 /// Prices and budgets speak of days; a reader of a report does not see half a second.
@@ -15,7 +15,7 @@ pub async fn run(driver: DriverHandle) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let now_us = crate::now_us();
+        let now_us = coordinator_driver::now_us();
         if !driver.read(|state| state.is_due(now_us) || state.is_still(now_us)) {
             continue;
         }

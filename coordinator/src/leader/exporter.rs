@@ -1,12 +1,10 @@
 //! Exports the outbox to the tracking store, in order, each record once, and then lets the state
 //! forget it. With the store down records wait; scheduling goes on.
 
-use super::LEADER;
-use crate::driver::DriverHandle;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
+use coordinator_driver::DriverHandle;
 use coordinator_tracking::Tracking;
-use platform_spec::OutboxRecord;
+use platform_spec::{LEADER, OutboxRecord};
 use std::time::Duration;
 
 /// Records in one transaction.

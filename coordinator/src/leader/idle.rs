@@ -3,12 +3,11 @@
 //! Readings are judged in the core; this only carries them there. A new leader has no readings and so
 //! begins every stretch anew: what it has not seen costs nobody a run.
 
-use super::LEADER;
-use crate::driver::DriverHandle;
-use crate::sessions::Hub;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
+use coordinator_driver::DriverHandle;
 use coordinator_scheduler::monitors::idle::IdleWatch;
+use coordinator_services::agents::sessions::Hub;
+use platform_spec::LEADER;
 use std::time::Duration;
 
 /// Agents read their devices every ten seconds; simulated readings come twice a second.
@@ -25,7 +24,7 @@ pub async fn run(driver: DriverHandle, hub: Hub) {
             heard_us = heard_us.max(reading.at_us);
             watch.hear(device, reading);
         }
-        let now_us = crate::now_us();
+        let now_us = coordinator_driver::now_us();
         // A clock that went back must not hide what is heard from now on.
         heard_us = heard_us.min(now_us);
         let uses = driver.read(|state| watch.look(state, now_us.max(state.time_us())));

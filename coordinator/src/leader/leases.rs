@@ -3,14 +3,12 @@
 //! Leases live in the leader's memory: only their loss is a command. A new leader has heard nobody
 //! yet, so it first waits one full lease and its margin before it believes anyone dead.
 
-use super::LEADER;
-use crate::driver::DriverHandle;
-use crate::sessions::Hub;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::state::State;
-use platform_spec::{NodeName, RESULTS_LEVEL, TRUE_END_LEVEL};
+use coordinator_driver::DriverHandle;
+use coordinator_services::agents::sessions::Hub;
+use platform_spec::{LEADER, NodeName, RESULTS_LEVEL, TRUE_END_LEVEL};
 use std::time::{Duration, Instant};
 
 /// Past its lease a node is given this much more: its agent stops what it must at the lease's end
@@ -25,7 +23,7 @@ pub async fn run(driver: DriverHandle, hub: Hub, lease: Duration) {
     let mut looked = leading_since;
     // The last entry before the platform was down, where it was.
     let mut silent_since_us = driver.read(State::time_us);
-    let mut looked_us = crate::now_us();
+    let mut looked_us = coordinator_driver::now_us();
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -35,7 +33,7 @@ pub async fn run(driver: DriverHandle, hub: Hub, lease: Duration) {
             leading_since = now;
             silent_since_us = looked_us;
         }
-        let now_us = crate::now_us();
+        let now_us = coordinator_driver::now_us();
         if was_set(now.saturating_duration_since(looked), looked_us, now_us) {
             tracing::warn!(
                 "the clock was set forward: nodes are asked how long they have held their runs"
@@ -173,7 +171,7 @@ fn is_expired(heard: Option<Instant>, clock: &LeaseClock) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run_tokens::RunTokens;
+    use coordinator_services::credentials::run_tokens::RunTokens;
 
     const LEASE: Duration = Duration::from_secs(30);
 

@@ -3,7 +3,7 @@
 //!
 //! Takes no hints: whatever was half done when a leader ended is seen by the next.
 
-use crate::driver::DriverHandle;
+use coordinator_driver::DriverHandle;
 use coordinator_replica::{GroupStatus, MembershipChange};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -4,35 +4,31 @@
 //! Each is a loop of its own that reads the state, proposes, and holds nothing that another leader
 //! would miss.
 
-mod alerts;
-mod autoscaling;
 mod clock;
 pub mod decisions;
-pub mod dispatch;
 mod exporter;
 mod idle;
 pub mod leases;
-mod measures;
 pub mod membership;
 mod notifications;
 mod planner;
-mod renewals;
-mod rollouts;
-mod rules;
+mod rules_version;
 mod schedules;
-mod served;
+mod serving;
+mod sso_refresh;
 mod stalls;
 mod support;
 
-use crate::driver::DriverHandle;
-use crate::seal::Seal;
-use crate::sessions::Hub;
-use crate::sign_on::SignOnClient;
-use crate::token_uses::TokenUses;
-use crate::traffic::Traffic;
+use coordinator_driver::DriverHandle;
+use coordinator_services::agents::dispatch;
+use coordinator_services::agents::sessions::Hub;
+use coordinator_services::credentials::encryption::Seal;
+use coordinator_services::credentials::sso::SignOnClient;
+use coordinator_services::credentials::token_uses::TokenUses;
+use coordinator_services::traffic::Traffic;
 use coordinator_tracking::Tracking;
 use futures::FutureExt as _;
-use platform_spec::LEADER;
+use serving::{alerts, autoscaling, memory, rollouts, traffic};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,10 +117,10 @@ fn start(
         renewed.renew_leases(|| leads(&renewing)).await;
     }));
     loops.spawn(until(shutdown.clone(), membership::run(driver.clone())));
-    loops.spawn(until(shutdown.clone(), rules::run(driver.clone())));
+    loops.spawn(until(shutdown.clone(), rules_version::run(driver.clone())));
     loops.spawn(until(
         shutdown.clone(),
-        renewals::run(driver.clone(), Arc::clone(&access.sign_on)),
+        sso_refresh::run(driver.clone(), Arc::clone(&access.sign_on)),
     ));
     loops.spawn(until(
         shutdown.clone(),
@@ -152,7 +148,7 @@ fn start(
     ));
     loops.spawn(until(
         shutdown.clone(),
-        served::run(driver.clone(), traffic.clone()),
+        traffic::run(driver.clone(), traffic.clone()),
     ));
     loops.spawn(until(
         shutdown.clone(),
@@ -168,7 +164,7 @@ fn start(
     ));
     loops.spawn(until(
         shutdown.clone(),
-        measures::run(driver.clone(), tracking.clone()),
+        memory::run(driver.clone(), tracking.clone()),
     ));
     loops.spawn(until(
         shutdown.clone(),

@@ -1,12 +1,12 @@
 //! Plans whenever the state has changed, or the plan said to look again, and proposes what it says.
 //! Before that it lets the time pass for what is due by it alone: runs held back, start deadlines.
 
-use super::LEADER;
-use super::decisions::keep;
-use crate::driver::DriverHandle;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
+use coordinator_driver::DriverHandle;
 use coordinator_scheduler::{Plan, Planner, decisions};
+use coordinator_services::decisions::{VERSION, keep};
+use platform_spec::LEADER;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -20,11 +20,11 @@ pub async fn run(driver: DriverHandle) {
         applied.borrow_and_update();
         let due_us = pass_time(&driver).await;
         let started = Instant::now();
-        let now_us = crate::now_us();
+        let now_us = coordinator_driver::now_us();
         let (plan, mut decisions) = driver.read(|state| {
             let now_us = now_us.max(state.time_us());
             let plan = planner.plan(state, now_us);
-            let decisions = decisions::of_plan(state, now_us, &plan, crate::VERSION);
+            let decisions = decisions::of_plan(state, now_us, &plan, VERSION);
             (plan, decisions)
         });
         let Plan {
@@ -86,7 +86,7 @@ pub async fn run(driver: DriverHandle) {
 
 /// Lets the state know the time when something is due by it, and says when the next such thing is.
 async fn pass_time(driver: &DriverHandle) -> Option<u64> {
-    let now_us = crate::now_us();
+    let now_us = coordinator_driver::now_us();
     let due_us = driver.read(|state| state.next_due_us())?;
     if due_us > now_us {
         return Some(due_us);

@@ -1,16 +1,15 @@
 //! Drives schedules: notes their times, checks their data, starts their runs, and pauses those that cannot go on.
 
-use super::LEADER;
-use crate::cron::Calendar;
-use crate::driver::DriverHandle;
 use coordinator_core::commands::{
     ChangeSchedule, CheckData, Command, NoteFingerprint, NoteTimes, ScheduleChange, StartScheduled,
 };
 use coordinator_core::runs::{RunOutcome, RunPhase};
 use coordinator_core::schedules::{FINGERPRINT_TAG, Schedule, ScheduleKey};
 use coordinator_core::state::State;
+use coordinator_driver::DriverHandle;
+use coordinator_services::cron::Calendar;
 use coordinator_tracking::Tracking;
-use platform_spec::{PEOPLE_LEVEL, RunId};
+use platform_spec::{LEADER, PEOPLE_LEVEL, RunId};
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -24,7 +23,7 @@ pub async fn run(driver: DriverHandle) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let now_us = crate::now_us();
+        let now_us = coordinator_driver::now_us();
         let commands: Vec<Command> = driver.read(|state| {
             let next = |(key, schedule)| next_command(state, key, schedule, now_us);
             state.schedules().filter_map(next).collect()
@@ -108,7 +107,9 @@ pub async fn collect_checks(driver: DriverHandle, tracking: Tracking) {
                 fingerprint =
                     tracked.and_then(|mut tracked| tracked.summary.tags.remove(FINGERPRINT_TAG));
                 fingerprint = fingerprint.filter(|found| found.len() <= LONGEST_FINGERPRINT);
-                if fingerprint.is_none() && crate::now_us() < succeeded_us + RESULT_WITHIN_US {
+                if fingerprint.is_none()
+                    && coordinator_driver::now_us() < succeeded_us + RESULT_WITHIN_US
+                {
                     continue;
                 }
             }

@@ -1,15 +1,13 @@
 //! Passes the activity that nodes report to the stall rule, and proposes what it finds.
 
-use super::LEADER;
-use crate::convert_agent::key_from_proto;
-use crate::driver::DriverHandle;
-use crate::sessions::Hub;
 use coordinator_core::commands::Command;
 use coordinator_core::runs::Run;
-use coordinator_scheduler::monitors::stalls;
-use coordinator_scheduler::monitors::stalls::Activity;
+use coordinator_driver::DriverHandle;
+use coordinator_scheduler::monitors::stalls::{self, Activity};
+use coordinator_services::agents::convert::key_from_proto;
+use coordinator_services::agents::sessions::Hub;
 use coordinator_tracking::Tracking;
-use platform_spec::RunId;
+use platform_spec::{LEADER, RunId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -78,6 +76,6 @@ async fn since_last_metric_us(tracking: &Tracking, run: RunId) -> Option<u64> {
     let own = metrics
         .iter()
         .filter(|(key, _)| !key.starts_with("system/"));
-    own.filter_map(|(_, latest)| crate::now_us().checked_sub(latest.point.time_us))
+    own.filter_map(|(_, latest)| coordinator_driver::now_us().checked_sub(latest.point.time_us))
         .min()
 }

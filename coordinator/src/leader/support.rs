@@ -3,19 +3,19 @@
 //! All of it is derived from the last week of the state. A new leader finds the same again, which changes nothing: an event
 //! is stored once, and the key of a notification is taken once.
 
-use super::LEADER;
-use crate::driver::DriverHandle;
-use crate::support::newcomers::{self, Person};
-use crate::support::{WEEK_US, friction, requests};
 use coordinator_admission::policy::Role;
 use coordinator_core::commands::{ChangeSupport, Command, Notify};
 use coordinator_core::deployments::{Release, ReleasePhase, ReleaseStep};
 use coordinator_core::notifications::{Audience, Topic};
 use coordinator_core::runs::{EndKind, MemberEnd, RunOutcome, RunPhase};
 use coordinator_core::state::State;
+use coordinator_driver::DriverHandle;
 use coordinator_reports::friction::{FrictionCause, FrictionEvent};
+use coordinator_services::support::calendar::WEEK_US;
+use coordinator_services::support::newcomers::{self, Person};
+use coordinator_services::support::{friction, help_requests};
 use coordinator_tracking::Tracking;
-use platform_spec::{PEOPLE_LEVEL, RunId, UserName};
+use platform_spec::{LEADER, PEOPLE_LEVEL, RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
@@ -32,7 +32,9 @@ pub async fn buddies(driver: DriverHandle) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         // One at a time, because each pairing changes who is least busy.
-        while let Some(change) = driver.read(|state| assignment(state, crate::now_us())) {
+        while let Some(change) =
+            driver.read(|state| assignment(state, coordinator_driver::now_us()))
+        {
             if driver
                 .propose(LEADER, None, Command::ChangeSupport(change))
                 .await
@@ -41,7 +43,7 @@ pub async fn buddies(driver: DriverHandle) {
                 break;
             }
         }
-        let due = driver.read(|state| notifications(state, crate::now_us()));
+        let due = driver.read(|state| notifications(state, coordinator_driver::now_us()));
         sent.retain(|key| due.iter().any(|notify| notify.key == *key));
         for notify in due {
             let key = notify.key.clone();
@@ -150,7 +152,7 @@ pub async fn count(driver: DriverHandle, tracking: Tracking) {
     let (mut first_runs, mut stored) = (FirstRuns::default(), BTreeSet::new());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let now_us = crate::now_us();
+        let now_us = coordinator_driver::now_us();
         let mut found = driver.read(|state| {
             let mut found = first_runs.failed(state);
             found.extend(abandoned(state));
@@ -175,9 +177,9 @@ pub async fn count(driver: DriverHandle, tracking: Tracking) {
 pub async fn expire(tracking: Tracking) {
     loop {
         tokio::time::sleep(EXPIRE_EVERY).await;
-        let now_us = crate::now_us();
+        let now_us = coordinator_driver::now_us();
         let of_friction = friction::expire(&tracking, now_us).await;
-        if let Err(error) = of_friction.and(requests::expire(&tracking, now_us).await) {
+        if let Err(error) = of_friction.and(help_requests::expire(&tracking, now_us).await) {
             tracing::warn!(%error, "expired friction and requests for help could not be deleted");
         }
     }
@@ -283,7 +285,7 @@ mod tests {
         use FrictionCause::{
             AbandonedAfterFailure, AbandonedWhileStarting, AbandonedWithoutApproval,
         };
-        use ReleasePhase::{
+        use coordinator_core::deployments::ReleasePhase::{
             AwaitingApproval, Failed, Retired, Retiring, Staged, Starting, Validating,
         };
         let cases: [(&[ReleasePhase], _); 7] = [

@@ -1,7 +1,7 @@
 //! Months as people name them: `2026-11`, `last`, `this`.
 
 use cli_output::failure::Failure;
-use coordinator::calendar::parse_month;
+use coordinator_finance::parse_month;
 use platform_spec::{Date, Zone};
 
 /// A month, before the time zone and the clock are known.
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn months_and_dates_are_those_of_the_platforms_time_zone() {
-        let berlin = coordinator::calendar::look_up("Europe/Berlin").unwrap();
+        let berlin = coordinator_services::time_zone::look_up("Europe/Berlin").unwrap();
         let utc = |text| moment_us(text, 0, &Zone::default()).unwrap();
         let new_year_us = utc("2026-12-31T23:30");
         let month = |text, zone| choice(text).unwrap().date(zone, new_year_us).month_text();

@@ -313,7 +313,7 @@ async fn save_file(
 
 pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
     let data = config::data_folder(args.data.clone(), "coordinator")?;
-    coordinator::member::check_unused(&data)
+    coordinator_services::credentials::member::check_unused(&data)
         .map_err(|error| failed(error).hint("restore into an empty folder: --data DIR"))?;
     let _lock = lock::take(&data)?;
     if args.file.is_dir() {

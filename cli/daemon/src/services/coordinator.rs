@@ -11,7 +11,7 @@ use cli_client::config::{self, ClientFile, write_client_file};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use coordinator::CoordinatorConfig;
-use coordinator::member::{Member, MemberError};
+use coordinator_services::credentials::member::{Member, MemberError};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 

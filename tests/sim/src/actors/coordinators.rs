@@ -1,6 +1,6 @@
 //! Coordinators: the real replica and the real duties of a leader, on a simulated disk.
 //!
-//! Keeps the order of `coordinator/src/driver.rs`: persist, then send, then apply and reply. While a
+//! Keeps the order of `coordinator/driver/src/event_loop.rs`: persist, then send, then apply and reply. While a
 //! write is under way a member takes nothing in.
 
 use crate::Defect;
@@ -10,13 +10,13 @@ use crate::state::users::Answer;
 use crate::state::watchers::Watched;
 use crate::timing::LEASE;
 use crate::world::{Happening, World};
-use coordinator::duties::Concerned;
 use coordinator_core::state::Event;
 use coordinator_replica::{
     Effects, Input, ProposalRefused, Replica, ReplicaConfig, decode_entry, encode_entry,
     encode_snapshot, read_snapshot,
 };
 use coordinator_scheduler::Planner;
+use coordinator_services::agents::dispatch::Concerned;
 use raft::eraftpb::{Message, MessageType, Snapshot};
 use std::collections::{BTreeMap, BTreeSet};
 

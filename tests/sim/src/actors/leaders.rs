@@ -8,13 +8,14 @@ use crate::state::nodes::{Down, Up};
 use crate::state::users::{Answer, Request};
 use crate::timing::LEASE;
 use crate::world::{Happening, World};
-use coordinator::duties::{
-    Concerned, LeaseClock, Step, changes, due, everything, next_step, report,
-};
+use coordinator::leader::leases::{LeaseClock, due};
+use coordinator::leader::membership::{Step, next_step};
 use coordinator_core::commands::{self, Command, Entry, MemberReport};
 use coordinator_core::state::{Event, State};
 use coordinator_replica::Input;
 use coordinator_scheduler::{Plan, plan};
+use coordinator_services::agents::convert::report;
+use coordinator_services::agents::dispatch::{Concerned, changes, everything};
 use platform_spec::{MemberKey, NodeName};
 use std::collections::BTreeSet;
 

@@ -96,12 +96,12 @@ fn found(place: &Path, path: &Path) -> Result<Found, Failure> {
     coordinator::check_path(text).map_err(refused)?;
     let mut file = File::open(place).map_err(on_path("read", place))?;
     let size_bytes = file.metadata().map_err(on_path("read", place))?.len();
-    if size_bytes > coordinator::LARGEST_BLOB_BYTES {
+    if size_bytes > coordinator_api::LARGEST_BLOB_BYTES {
         return Err(
             Failure::usage(format!("{path:?} has {}", bytes(size_bytes)))
                 .allowed(format!(
                     "files of up to {}",
-                    bytes(coordinator::LARGEST_BLOB_BYTES)
+                    bytes(coordinator_api::LARGEST_BLOB_BYTES)
                 ))
                 .hint("save the model in several files: frameworks call them shards"),
         );

@@ -1,5 +1,5 @@
 //! Roles where they meet a real node and the command line. Who may call which route is a table in
-//! `coordinator/src/api/tests/who_may.rs`.
+//! `coordinator/tests/api/authorization.rs`.
 
 use platform_e2e::platform::finish;
 use platform_e2e::{Http, Platform, eventually};

@@ -1,0 +1,137 @@
+//! The audit log from the database, and its newest entry from the replicated state: together they show whether entries
+//! are missing.
+
+use crate::server::{ApiError, Call, Identity};
+use axum::Json;
+use axum::extract::Query;
+use coordinator_admission::policy::Role;
+use coordinator_core::state::State as Replicated;
+use coordinator_tracking::AuditFilter;
+use platform_proto::http::{AuditHead, AuditPage, FromBooks};
+use platform_spec::{OutboxBody, user_actor, without_tenant};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeSet;
+
+const DEFAULT_PAGE: u32 = 50;
+/// About two megabytes. `platform audit verify` reads pages of this size.
+const LARGEST_PAGE: u32 = 5_000;
+
+/// Filters of the audit log.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AuditQuery {
+    /// Only entries with a higher number, oldest first.
+    after: Option<u64>,
+    /// Only entries with a lower number.
+    before: Option<u64>,
+    /// Only changes by this user, agent or coordinator, for example `user:ana@nlp`.
+    actor: Option<String>,
+    /// Only this kind of change, for example `run.submit`.
+    action: Option<String>,
+    /// Only changes to this, for example `run-17`.
+    subject: Option<String>,
+    /// Only changes since this time.
+    since_us: Option<u64>,
+    /// Only changes before this time.
+    until_us: Option<u64>,
+    /// Most entries to return.
+    #[schemars(range(min = 1, max = LARGEST_PAGE), extend("default" = DEFAULT_PAGE))]
+    limit: Option<u32>,
+}
+
+/// GET /v1/audit. Platform administrators see all entries, others their own.
+pub async fn page(
+    Call { app, identity }: Call,
+    Query(query): Query<AuditQuery>,
+) -> Result<Json<FromBooks<AuditPage>>, ApiError> {
+    let limit = query.limit.unwrap_or(DEFAULT_PAGE);
+    if limit == 0 || limit > LARGEST_PAGE {
+        return Err(ApiError::invalid(format!("limit {limit} is out of range"))
+            .allowed(format!("1 to {LARGEST_PAGE}")));
+    }
+    let sees_all = identity.role.includes(Role::PlatformAdmin);
+    let filter = AuditFilter {
+        after: query.after,
+        before: query.before,
+        actors: app.driver.read(|state| {
+            if sees_all {
+                let asked = query.actor.as_deref();
+                Ok(asked.map_or_else(Vec::new, |asked| actors(state, asked)))
+            } else {
+                own_actors(state, &identity, query.actor.as_deref())
+            }
+        })?,
+        action: query.action,
+        subject: query.subject,
+        since_us: query.since_us,
+        until_us: query.until_us,
+    };
+    // Read the state first, then the database: it then has every entry that the state says it has.
+    let stored = app.tracking.export_watermark().await?;
+    let (waiting, sequence, hash) = app.driver.read(|state| {
+        let waiting = state.outbox().iter().filter(|record| {
+            record.sequence > stored
+                && matches!(&record.body, OutboxBody::Audit(entry) if filter.lets_through(entry))
+        });
+        let (sequence, hash) = state.audit_head_through(stored);
+        (waiting.count() as u64, sequence, hash.to_owned())
+    });
+    let entries = app.tracking.audit(&filter, limit).await?;
+    let head = AuditHead {
+        sequence,
+        hash,
+        in_parts: app.tracking.keeps_a_part(),
+    };
+    let page = AuditPage {
+        entries,
+        waiting,
+        head: sees_all.then_some(head),
+    };
+    app.with_missing(query.since_us.unwrap_or(0), page).await
+}
+
+/// All actors that match a name. A user without a tenant matches the users of this name in every tenant.
+fn actors(state: &Replicated, asked: &str) -> Vec<String> {
+    let mut meant = BTreeSet::from([asked.to_owned()]);
+    for token in state.tokens().values() {
+        let actor = user_actor(&token.user, &token.tenant);
+        if without_tenant(&actor) == asked {
+            meant.insert(actor);
+        }
+    }
+    // The tokens of a person who signs on move with them, and do not name their earlier tenants.
+    for account in state
+        .accounts()
+        .filter(|one| asked.strip_prefix("user:") == Some(one.user.as_str()))
+    {
+        meant.extend(
+            state
+                .tenants()
+                .keys()
+                .map(|tenant| user_actor(&account.user, tenant)),
+        );
+    }
+    meant.into_iter().collect()
+}
+
+/// The caller's own actors. Asking for somebody else is refused.
+fn own_actors(
+    state: &Replicated,
+    identity: &Identity,
+    asked: Option<&str>,
+) -> Result<Vec<String>, ApiError> {
+    let own = user_actor(&identity.user, &identity.tenant);
+    let shorter = without_tenant(&own);
+    if let Some(other) = asked.filter(|asked| *asked != own && *asked != shorter) {
+        return Err(ApiError::forbidden(format!(
+            "what {other:?} did is not shown to {}, who has the role {}",
+            identity.user,
+            identity.role.as_str()
+        ))
+        .allowed(format!("{own}, or role platform-admin")));
+    }
+    // Old entries do not name the tenant of the user, and may belong to a user of the same name in another tenant.
+    let older = identity.has_name_alone(state).then(|| shorter.to_owned());
+    Ok(older.into_iter().chain([own]).collect())
+}

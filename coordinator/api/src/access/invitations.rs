@@ -1,0 +1,91 @@
+//! Invitations: a team's administrator sends a link, and each newcomer gets an access token of their own by it.
+
+use super::tokens::{New, issue, whoami};
+use crate::server::auth::identify;
+use crate::server::{ApiError, App, Call};
+use axum::Json;
+use axum::extract::State;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{AcceptInvitation, Command, CreateToken, NoteLogin};
+use platform_proto::http::{InvitationAnswer, InvitationRequest, TokenCreated, Whoami};
+use platform_spec::{INVITATIONS_LEVEL, TenantName, UserName};
+
+const DEFAULT_TTL_MS: u64 = 7 * 24 * 3_600 * 1000;
+const LONGEST_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
+/// User of an invitation's token: nobody's, until somebody accepts it.
+const NOBODY_YET: &str = "invitation";
+
+/// POST /v1/invitations.
+pub async fn create(
+    Call { app, identity }: Call,
+    Json(request): Json<InvitationRequest>,
+) -> Result<Json<TokenCreated>, ApiError> {
+    identity.require(Role::TenantAdmin)?;
+    let tenant = match &request.tenant {
+        Some(tenant) => TenantName::new(tenant)?,
+        None => identity.tenant.clone(),
+    };
+    if !identity.may_see(&tenant) {
+        return Err(
+            ApiError::forbidden(format!("{} does not administer {tenant}", identity.user))
+                .allowed("your own tenant, and those below it"),
+        );
+    }
+    let ttl_ms = request.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
+    if !(1..=LONGEST_TTL_MS).contains(&ttl_ms) {
+        return Err(ApiError::invalid(format!(
+            "an invitation for {} s is out of range",
+            ttl_ms / 1000
+        ))
+        .allowed("1 s to 90 d"));
+    }
+    let new = New {
+        user: UserName::new(NOBODY_YET)?,
+        tenant,
+        role: Role::Invitation,
+        ttl_ms: Some(ttl_ms),
+    };
+    issue(&app, &identity, new, |hash, token| {
+        Command::CreateToken(CreateToken { hash, token })
+    })
+    .await
+}
+
+/// POST /v1/invitations/accept.
+pub async fn accept(
+    State(app): State<App>,
+    Json(answer): Json<InvitationAnswer>,
+) -> Result<Json<TokenCreated>, ApiError> {
+    let invitation = identify(&app, &answer.invitation, coordinator_driver::now_us());
+    let invitation = invitation
+        .filter(|identity| identity.role == Role::Invitation)
+        .ok_or_else(|| {
+            ApiError::not_found("the invitation is unknown, or has ended")
+                .hint("ask your team for a new one: platform invite")
+        })?;
+    let new = New {
+        user: UserName::new(&answer.user)?,
+        tenant: invitation.tenant.clone(),
+        role: Role::Member,
+        ttl_ms: None,
+    };
+    issue(&app, &invitation, new, |hash, token| {
+        Command::AcceptInvitation(AcceptInvitation {
+            invitation: invitation.token.clone(),
+            hash,
+            token,
+        })
+    })
+    .await
+}
+
+/// POST /v1/login.
+pub async fn login(Call { app, identity }: Call) -> Result<Json<Whoami>, ApiError> {
+    // While coordinators of two versions work together, nothing is noted.
+    if app.supports(INVITATIONS_LEVEL) {
+        let user = identity.user.clone();
+        let command = Command::NoteLogin(NoteLogin { user });
+        app.propose(&identity, None, command).await?;
+    }
+    Ok(whoami(Call { app, identity }).await)
+}

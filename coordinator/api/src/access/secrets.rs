@@ -1,0 +1,99 @@
+//! Secrets of tenants: list, set, remove. Only runs can read their values.
+
+use crate::server::{ApiError, Call, IdempotencyKey, Identity};
+use axum::Json;
+use axum::extract::Path;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{self, Command};
+use coordinator_core::secrets::{LONGEST_SECRET_BYTES, Secret};
+use coordinator_core::state::State as Replicated;
+use platform_proto::http::{SecretList, SecretRequest, SecretView};
+use platform_spec::TenantName;
+
+fn view(tenant: &TenantName, name: &str, secret: &Secret) -> SecretView {
+    SecretView {
+        name: name.to_owned(),
+        tenant: tenant.to_string(),
+        set_us: secret.set_us,
+        set_by: secret.set_by.clone(),
+    }
+}
+
+/// The tenant, if the caller may submit runs there: whoever can do that can read its secrets with a run.
+fn own(identity: &Identity, tenant: &str) -> Result<TenantName, ApiError> {
+    let tenant = TenantName::new(tenant)?;
+    identity.require(if tenant == identity.tenant {
+        Role::Member
+    } else {
+        Role::PlatformAdmin
+    })?;
+    Ok(tenant)
+}
+
+fn show(state: &Replicated, tenant: &TenantName, name: &str) -> Result<SecretView, ApiError> {
+    let mut secrets = state.secrets(tenant);
+    let found = secrets.find(|(known, _)| *known == name);
+    found
+        .map(|(name, secret)| view(tenant, name, secret))
+        .ok_or_else(|| {
+            ApiError::not_found(format!("tenant {tenant} has no secret {name:?}"))
+                .hint("see those it has with: platform secrets list")
+        })
+}
+
+/// GET /v1/tenants/{tenant}/secrets.
+pub async fn list(
+    Call { app, identity }: Call,
+    Path(tenant): Path<String>,
+) -> Result<Json<SecretList>, ApiError> {
+    let tenant = own(&identity, &tenant)?;
+    app.driver.read(|state| {
+        state.surroundings(&tenant)?;
+        let secrets = state.secrets(&tenant);
+        Ok(Json(SecretList {
+            secrets: secrets
+                .map(|(name, secret)| view(&tenant, name, secret))
+                .collect(),
+        }))
+    })
+}
+
+/// PUT /v1/tenants/{tenant}/secrets/{secret}.
+pub async fn set(
+    Call { app, identity }: Call,
+    Path((tenant, name)): Path<(String, String)>,
+    key: IdempotencyKey,
+    Json(request): Json<SecretRequest>,
+) -> Result<Json<SecretView>, ApiError> {
+    let tenant = own(&identity, &tenant)?;
+    let bytes = request.value.len();
+    if !(1..=LONGEST_SECRET_BYTES).contains(&bytes) {
+        return Err(
+            ApiError::invalid(format!("the value of secret {name:?} has {bytes} bytes"))
+                .allowed(format!("1 to {LONGEST_SECRET_BYTES} bytes of text"))
+                .hint("put what is larger into the folder of the run, or into an artifact"),
+        );
+    }
+    let sealed = app.seal.close(&tenant, &name, &request.value)?;
+    let command = Command::SetSecret(commands::SetSecret {
+        tenant: tenant.clone(),
+        name: name.clone(),
+        sealed,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    app.driver
+        .read(|state| show(state, &tenant, &name).map(Json))
+}
+
+/// DELETE /v1/tenants/{tenant}/secrets/{secret}. Returns the removed secret.
+pub async fn remove(
+    Call { app, identity }: Call,
+    Path((tenant, name)): Path<(String, String)>,
+    key: IdempotencyKey,
+) -> Result<Json<SecretView>, ApiError> {
+    let tenant = own(&identity, &tenant)?;
+    let removed = app.driver.read(|state| show(state, &tenant, &name))?;
+    let command = Command::RemoveSecret(commands::RemoveSecret { tenant, name });
+    app.propose(&identity, key.checked()?, command).await?;
+    Ok(Json(removed))
+}

@@ -1,0 +1,110 @@
+//! Sessions of the console: a browser keeps the caller's token in a cookie that no page can read.
+//!
+//! A request that changes something needs a header beside the cookie, which a page of another site cannot send: the browser
+//! would ask us first, and we allow nobody.
+
+use super::invitations::login;
+use crate::server::auth::{identify, secret_of};
+use crate::server::schema::{Answer, Types};
+use crate::server::session_codes::CODE_TTL;
+use crate::server::{ApiError, App, Call};
+use axum::Json;
+use axum::extract::State;
+use axum::http::{HeaderMap, HeaderValue, Method, header};
+use axum::response::{IntoResponse, Response};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{Command, RevokeToken};
+use coordinator_services::credentials::secrets::join_secret;
+use platform_proto::http::{SESSION_COOKIE, SessionCode, SessionRequest, Whoami};
+
+/// Prefix of the tokens that the console gets by signing on. Only the browser has them, so signing out revokes them.
+pub const CONSOLE_PREFIX: &str = "plt_web_";
+
+/// An answer that begins or ends a session.
+pub struct WithCookie<T>(HeaderValue, T);
+
+impl<T: IntoResponse> IntoResponse for WithCookie<T> {
+    fn into_response(self) -> Response {
+        ([(header::SET_COOKIE, self.0)], self.1).into_response()
+    }
+}
+
+impl<T: Answer> Answer for WithCookie<T> {
+    fn describe(types: &mut Types<'_>) {
+        T::describe(types);
+    }
+}
+
+/// The cookie of a session.
+pub fn cookie(app: &App, value: &str, rest: &str) -> Result<HeaderValue, ApiError> {
+    // Coordinators of a cluster answer by TLS alone.
+    let secure = if app.member.is_some() { "; Secure" } else { "" };
+    let text = format!("{SESSION_COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{rest}");
+    HeaderValue::from_str(&text)
+        .map_err(|_| ApiError::invalid("the token has characters that no token has"))
+}
+
+/// POST /v1/session.
+pub async fn begin(
+    State(app): State<App>,
+    Json(request): Json<SessionRequest>,
+) -> Result<WithCookie<Json<Whoami>>, ApiError> {
+    let code = request.code.as_deref();
+    if code.is_none() && request.token.is_none() {
+        return Err(ApiError::invalid("there is neither a token nor a code"));
+    }
+    let secret = request.token.or_else(|| app.codes.take(code?));
+    let refused = || {
+        let what = if code.is_some() {
+            "the link"
+        } else {
+            "the token"
+        };
+        ApiError::new(
+            axum::http::StatusCode::UNAUTHORIZED,
+            "unauthenticated",
+            format!("{what} is unknown, or has ended"),
+        )
+        .hint("get a new link with: platform open")
+    };
+    let secret = secret.ok_or_else(refused)?;
+    let identity = identify(&app, &secret, coordinator_driver::now_us());
+    let identity = identity.filter(|identity| identity.role.includes(Role::Viewer));
+    let identity = identity.ok_or_else(refused)?;
+    let cookie = cookie(&app, &secret, "")?;
+    Ok(WithCookie(cookie, login(Call { app, identity }).await?))
+}
+
+/// DELETE /v1/session.
+pub async fn end(
+    State(app): State<App>,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<WithCookie<()>, ApiError> {
+    let secret = secret_of(&method, &headers).filter(|secret| secret.starts_with(CONSOLE_PREFIX));
+    if let Some(identity) =
+        secret.and_then(|secret| identify(&app, secret, coordinator_driver::now_us()))
+    {
+        let id = identity.token.clone();
+        app.propose(&identity, None, Command::RevokeToken(RevokeToken { id }))
+            .await?;
+    }
+    Ok(WithCookie(cookie(&app, "", "; Max-Age=0")?, ()))
+}
+
+/// POST /v1/session/codes.
+pub async fn create_code(
+    Call { app, identity }: Call,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<Json<SessionCode>, ApiError> {
+    identity.require(Role::Viewer)?;
+    let secret = secret_of(&method, &headers);
+    let secret = secret.ok_or_else(|| ApiError::internal("the caller has no token"))?;
+    let code = join_secret()?;
+    app.codes.keep(code.clone(), secret.to_owned());
+    Ok(Json(SessionCode {
+        code,
+        ttl_ms: CODE_TTL.as_millis() as u64,
+    }))
+}

@@ -1,0 +1,216 @@
+//! What administrators do about sign-on: set the provider and the mapping of groups, list, link and revoke accounts.
+
+use crate::server::{ApiError, Call, IdempotencyKey};
+use axum::Json;
+use coordinator_admission::Refusal;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{Command, EndAccess, LinkAccount, SetSignOn};
+use coordinator_core::sso::{Account, GroupRule, SignOnSettings};
+use coordinator_core::state::State;
+use coordinator_services::credentials::sso::Sealed;
+use coordinator_sso::{check_issuer, check_public_url};
+use platform_proto::http::{
+    AccountLink, AccountList, AccountRevocation, AccountView, GroupMapping, SignOnChange,
+    SignOnChanged, SignOnPolicy,
+};
+use platform_spec::{TenantName, UserName};
+
+const LONGEST_CLIENT_SECRET_BYTES: usize = 4096;
+
+fn view(settings: &SignOnSettings) -> SignOnPolicy {
+    let mapping = |rule: &GroupRule| GroupMapping {
+        group: rule.group.clone(),
+        tenant: rule.tenant.to_string(),
+        role: rule.role.as_str().to_owned(),
+    };
+    SignOnPolicy {
+        issuer: settings.issuer.clone(),
+        client_id: settings.client_id.clone(),
+        public_url: settings.public_url.clone(),
+        scopes: settings.scopes.clone(),
+        prompt: settings.prompt.clone(),
+        user_claim: settings.user_claim.clone(),
+        groups_claim: settings.groups_claim.clone(),
+        token_life_ms: settings.token_life_ms,
+        groups: settings.groups.iter().map(mapping).collect(),
+    }
+}
+
+/// The settings as the policy shows them.
+pub fn policy(state: &State) -> Option<SignOnPolicy> {
+    state.sign_on_settings().ok().map(view)
+}
+
+fn settings_from_http(policy: SignOnPolicy) -> Result<SignOnSettings, ApiError> {
+    let rule = |mapping: GroupMapping| -> Result<GroupRule, ApiError> {
+        let role = Role::parse(&mapping.role).ok_or_else(|| {
+            ApiError::invalid(format!("role {:?} is not known", mapping.role))
+                .allowed("viewer, member, tenant-admin, platform-admin")
+        })?;
+        Ok(GroupRule {
+            tenant: TenantName::new(&mapping.tenant)?,
+            group: mapping.group,
+            role,
+        })
+    };
+    check_issuer(&policy.issuer).map_err(|error| ApiError::invalid(error.to_string()))?;
+    let public_url = check_public_url(&policy.public_url);
+    Ok(SignOnSettings {
+        public_url: public_url.map_err(|error| ApiError::invalid(error.to_string()))?,
+        groups: policy
+            .groups
+            .into_iter()
+            .map(rule)
+            .collect::<Result<_, _>>()?,
+        issuer: policy.issuer,
+        client_id: policy.client_id,
+        scopes: policy.scopes,
+        prompt: policy.prompt,
+        user_claim: policy.user_claim,
+        groups_claim: policy.groups_claim,
+        token_life_ms: policy.token_life_ms,
+    })
+}
+
+fn account_view(account: &Account) -> AccountView {
+    AccountView {
+        user: account.user.to_string(),
+        subject: account.subject.clone(),
+        email: account.email.clone(),
+        name: account.name.clone(),
+        groups: account.groups.iter().cloned().collect(),
+        tenant: account.tenant.to_string(),
+        role: account.role.as_str().to_owned(),
+        active: account.active,
+        renewable: account.sealed_refresh.is_some(),
+        first_us: account.first_us,
+        last_us: account.last_us,
+        confirmed_us: account.confirmed_us,
+    }
+}
+
+/// The accounts that these settings would change, as they would be.
+fn affected(state: &State, settings: Option<&SignOnSettings>) -> Vec<AccountView> {
+    let changed = state.accounts().filter_map(|account| {
+        let mut after = account.clone();
+        after.follow(settings);
+        (after != *account).then(|| account_view(&after))
+    });
+    changed.collect()
+}
+
+/// PUT /v1/policy/sign-on.
+pub async fn set(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<SignOnChange>,
+) -> Result<Json<SignOnChanged>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let (before, sealed_before) = app.driver.read(|state| {
+        let sealed = state.sealed_client_secret().map(<[u8]>::to_vec);
+        (state.sign_on_settings().ok().cloned(), sealed)
+    });
+    let mut settings = request.sign_on.map(settings_from_http).transpose()?;
+    let mut sealed_secret = None;
+    if let Some(settings) = &mut settings {
+        let before = before.filter(|before| before.issuer == settings.issuer);
+        let is_same_client = before
+            .as_ref()
+            .is_some_and(|one| one.client_id == settings.client_id);
+        sealed_secret = match request.client_secret.as_deref() {
+            Some("") => None,
+            Some(secret) if secret.len() > LONGEST_CLIENT_SECRET_BYTES => {
+                let message = format!("the client secret has {} bytes", secret.len());
+                return Err(ApiError::invalid(message)
+                    .allowed(format!("up to {LONGEST_CLIENT_SECRET_BYTES}")));
+            }
+            Some(secret) => Some(app.sign_on.close(settings, Sealed::ClientSecret, secret)?),
+            None if is_same_client => sealed_before,
+            None => {
+                return Err(
+                    ApiError::invalid("a new issuer or client id needs its client secret").hint(
+                        "add --client-secret-file FILE, or --no-client-secret for a public client",
+                    ),
+                );
+            }
+        };
+        // The mapping can be changed while the provider is down.
+        if before.is_none() || settings.scopes.is_empty() {
+            let offered = app.sign_on.provider.probe(&settings.issuer).await.map_err(|error| {
+                Refusal::refused(error.to_string())
+                    .hint("the issuer is the provider's URL without /.well-known/openid-configuration")
+            })?;
+            if settings.scopes.is_empty() {
+                settings.scopes = offered;
+            }
+        }
+    }
+    let changed = SignOnChanged {
+        sign_on: settings.as_ref().map(view),
+        affected: app.driver.read(|state| affected(state, settings.as_ref())),
+    };
+    let change = SetSignOn {
+        policy_version: request.version,
+        settings: settings.map(Box::new),
+        sealed_secret,
+    };
+    if request.dry_run {
+        app.driver.read(|state| state.check_sign_on(&change))?;
+    } else {
+        app.propose(&identity, key.checked()?, Command::SetSignOn(change))
+            .await?;
+    }
+    Ok(Json(changed))
+}
+
+/// GET /v1/accounts.
+pub async fn accounts(Call { app, identity }: Call) -> Result<Json<AccountList>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let accounts = app
+        .driver
+        .read(|state| state.accounts().map(account_view).collect());
+    Ok(Json(AccountList { accounts }))
+}
+
+/// POST /v1/accounts/link.
+pub async fn link(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<AccountLink>,
+) -> Result<Json<AccountLink>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let link = LinkAccount {
+        user: UserName::new(&request.user)?,
+        subject: request.subject.clone(),
+    };
+    if request.dry_run {
+        app.driver.read(|state| state.check_link(&link))?;
+    } else {
+        app.propose(&identity, key.checked()?, Command::LinkAccount(link))
+            .await?;
+    }
+    Ok(Json(request))
+}
+
+/// POST /v1/accounts/revoke.
+pub async fn revoke(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<AccountRevocation>,
+) -> Result<Json<AccountView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let user = UserName::new(&request.user)?;
+    if !request.dry_run {
+        let end = EndAccess {
+            user: user.clone(),
+            confirmed_us: None,
+            reason: None,
+        };
+        app.propose(&identity, key.checked()?, Command::EndAccess(end))
+            .await?;
+    }
+    Ok(Json(
+        app.driver
+            .read(|state| state.account(&user).map(account_view))?,
+    ))
+}

@@ -1,0 +1,7 @@
+//! Converts nodes and settings between their HTTP and stored forms.
+
+pub(crate) mod health;
+pub(crate) mod node;
+pub(crate) mod policy;
+mod priorities;
+pub(crate) mod quota;

@@ -1,0 +1,472 @@
+//! Members of the cluster: list, join, renew certificates, remove.
+
+use super::storage;
+use crate::server::forwarding::subject;
+use crate::server::streaming::Octets;
+use crate::server::{ApiError, App, Call};
+use axum::extract::{ConnectInfo, Path, Query, State};
+use axum::http::HeaderMap;
+use axum::{Extension, Json};
+use coordinator_admission::policy::Role;
+use coordinator_core::cluster::{Holder, JoinToken, Joiner, LONGEST_JOIN_US};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::{Event, State as CoreState};
+use coordinator_driver::Caller;
+use coordinator_replica::{MemberStatus, Role as RaftRole};
+use coordinator_services::credentials::member::Member;
+use coordinator_services::credentials::secrets::{self, hash_secret};
+use platform_proto::http::{
+    AGENT_KEY, AuthorityView, ClusterView, CoordinatorAnnouncement, CoordinatorView, JoinAnswer,
+    JoinRequest, JoinTokenCreated, JoinTokenRequest, LeaderRequest, NewCoordinator, RenewalAnswer,
+    RenewalRequest,
+};
+use platform_spec::{FEATURE_LEVEL, LEADER, NodeName};
+use platform_transport::{Party, Subject};
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+fn member(app: &App) -> Result<&Member, ApiError> {
+    app.member.as_deref().ok_or_else(|| {
+        ApiError::not_found("this coordinator serves alone and belongs to no cluster").hint(
+            "begin one in a new data folder with: platform coordinator init --address HOST:PORT",
+        )
+    })
+}
+
+fn addresses(app: &App) -> BTreeMap<u64, String> {
+    app.driver.read(|state| {
+        let coordinators = state.cluster().coordinators.iter();
+        coordinators
+            .map(|(id, one)| (*id, one.address.clone()))
+            .collect()
+    })
+}
+
+/// GET /v1/cluster. The leader answers, or any coordinator while there is no leader.
+pub async fn show(Call { app, identity }: Call) -> Result<Json<ClusterView>, ApiError> {
+    let mut view = membership(&app).await?;
+    if view.leader != 0 {
+        view.storage = Box::pin(storage::view(&app, identity.role)).await;
+    }
+    Ok(view)
+}
+
+async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
+    let status = app.driver.status().await?;
+    let in_group: BTreeMap<u64, &MemberStatus> =
+        status.members.iter().map(|one| (one.id, one)).collect();
+    let view = |id: u64, address: String, feature_level: u32, belongs: bool| {
+        let member = in_group.get(&id);
+        let state = match member {
+            Some(_) if !belongs => "leaving",
+            Some(_) if id == status.id && status.role == RaftRole::Leader => "leader",
+            Some(member) if member.is_voter => "voter",
+            Some(_) => "learner",
+            None => "joining",
+        };
+        let matched = member.and_then(|member| member.matched_index).unwrap_or(0);
+        CoordinatorView {
+            id,
+            address,
+            state: state.to_owned(),
+            heard: member.and_then(|member| member.is_heard).unwrap_or(false),
+            behind_entries: status.last_index.saturating_sub(matched),
+            feature_level,
+        }
+    };
+    let (mut coordinators, feature_level) = app.driver.read(|state| {
+        let cluster = state.cluster();
+        let known = cluster
+            .coordinators
+            .iter()
+            .map(|(id, one)| view(*id, one.address.clone(), one.feature_level, true));
+        (known.collect::<Vec<_>>(), cluster.feature_level)
+    });
+    if app.member.is_some() {
+        for id in in_group.keys() {
+            if coordinators.iter().all(|known| known.id != *id) {
+                coordinators.push(view(*id, String::new(), 0, false));
+            }
+        }
+    }
+    let leader = match status.role {
+        RaftRole::Leader => status.id,
+        RaftRole::Follower { .. } => 0,
+    };
+    Ok(Json(ClusterView {
+        leader,
+        term: status.term,
+        commit_index: status.commit_index,
+        feature_level,
+        coordinators,
+        storage: None,
+        authority: app
+            .member
+            .as_ref()
+            .map(|member| member.authority.fingerprint()),
+    }))
+}
+
+/// POST /v1/cluster/tokens.
+pub async fn create_token(
+    Call { app, identity }: Call,
+    Json(request): Json<JoinTokenRequest>,
+) -> Result<Json<JoinTokenCreated>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let member = member(&app)?;
+    let joiner = match (request.role.as_str(), request.node) {
+        ("coordinator", None) => Joiner::Coordinator,
+        ("agent", Some(node)) => Joiner::Agent {
+            node: NodeName::new(&node)?,
+        },
+        ("agent", None) => {
+            return Err(
+                ApiError::invalid("an agent's join token is bound to its node")
+                    .hint("platform cluster token --role agent --node NAME"),
+            );
+        }
+        (role, _) => {
+            return Err(ApiError::invalid(format!("a {role} cannot join like this"))
+                .allowed("coordinator, or agent with a node"));
+        }
+    };
+    let secret = secrets::join_secret()?;
+    // A minute less than the maximum, because clocks may differ.
+    let expires_us = coordinator_driver::now_us() + LONGEST_JOIN_US - 60_000_000;
+    let token = JoinToken {
+        id: format!("join-{}", secrets::credential_id()?),
+        joiner,
+        expires_us,
+    };
+    let hash = hash_secret(&secret);
+    app.propose(
+        &identity,
+        None,
+        Command::CreateJoinToken(commands::CreateJoinToken { hash, token }),
+    )
+    .await?;
+    let authority = member.authority.fingerprint();
+    Ok(Json(JoinTokenCreated {
+        token: platform_transport::JoinToken { secret, authority }.to_string(),
+        expires_us,
+        addresses: addresses(&app).into_values().collect(),
+    }))
+}
+
+/// GET /v1/authority.
+pub async fn authority(State(app): State<App>) -> Result<Json<AuthorityView>, ApiError> {
+    let certificate = member(&app)?.authority.certificate_pem().to_owned();
+    Ok(Json(AuthorityView { certificate }))
+}
+
+/// POST /v1/join. Accepts whoever has the secret of a join token.
+pub async fn join(
+    State(app): State<App>,
+    headers: HeaderMap,
+    Json(request): Json<JoinRequest>,
+) -> Result<Json<JoinAnswer>, ApiError> {
+    let member = member(&app)?;
+    let hash = hash_secret(&request.secret);
+    check_replaces_nobody(&app, &hash, &headers)?;
+    // A join token admits one key. A second request with the same key gets the same answer: its client has lost the
+    // first.
+    let key = hash_secret(&format!("{hash}{}", request.certificate_request));
+    let command = Command::Join(commands::Join {
+        hash,
+        credential: secrets::credential_id()?,
+        address: request.address.clone(),
+        feature_level: request.feature_level,
+    });
+    let applied = app.driver.propose("newcomer", Some(key), command).await?;
+    let (credential, id) = match applied.events.first() {
+        Some(Event::Joined {
+            credential,
+            coordinator,
+        }) => (credential.clone(), *coordinator),
+        Some(Event::Rejected { refusal }) => return Err(refusal.clone().into()),
+        _ => return Err(ApiError::internal("a join that did nothing")),
+    };
+    let holder = app
+        .driver
+        .read(|state| state.cluster().credentials.get(&credential).cloned());
+    let party = match holder {
+        Some(Holder::Coordinator { id }) => Party::Coordinator(id),
+        Some(Holder::Agent { node }) => {
+            // The join has revoked the credential that opened the session.
+            app.hub.end_session(&node);
+            Party::Agent(node.to_string())
+        }
+        None => return Err(ApiError::forbidden("whoever joined was revoked since")),
+    };
+    let subject = Subject {
+        party,
+        credential: credential.clone(),
+    };
+    Ok(Json(JoinAnswer {
+        credential,
+        certificate: certify(member, &request.certificate_request, &subject)?,
+        authority: member.authority.certificate_pem().to_owned(),
+        coordinators: addresses(&app),
+        coordinator: id.map(|id| NewCoordinator {
+            id,
+            authority_key: member.authority.key_pem().to_owned(),
+        }),
+    }))
+}
+
+/// Refuses to join a node whose agent is connected, unless the same agent joins again: two agents with one name would
+/// both start the runs of the node.
+fn check_replaces_nobody(app: &App, hash: &str, headers: &HeaderMap) -> Result<(), ApiError> {
+    let token = |state: &CoreState| state.cluster().join_tokens.get(hash).cloned();
+    let Some(Joiner::Agent { node }) = app.driver.read(token).map(|token| token.joiner) else {
+        return Ok(());
+    };
+    let live = app.hub.live_agent(&node, app.lease / 3);
+    let is_another = match (agent_key_hash(headers), live.and_then(|live| live.key_hash)) {
+        (Some(own), Some(live)) => own != live,
+        // One of the agents has no key because its version is older, or no agent is connected.
+        _ => false,
+    };
+    if !is_another {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        http::StatusCode::CONFLICT,
+        "conflict",
+        format!("node {node} has another agent, which is connected"),
+    )
+    .hint(format!(
+        "a machine beside it needs a name of its own: platform cluster token --role agent --node NAME; one that takes \
+         its place joins after: platform cluster revoke {node}"
+    )))
+}
+
+/// Signs a certificate request. Coordinators choose the host names in their own certificates.
+fn certify(member: &Member, request: &str, subject: &Subject) -> Result<String, ApiError> {
+    member
+        .authority
+        .certify(request, subject, &[], SystemTime::now())
+        .map_err(|error| {
+            ApiError::invalid(format!("the certificate request cannot be used: {error}"))
+                .allowed("PKCS #10 in PEM, signed by its own key")
+        })
+}
+
+/// The coordinator or agent that has sent a certificate which is not revoked.
+fn certified(
+    app: &App,
+    caller: Option<&ConnectInfo<Caller>>,
+    headers: &HeaderMap,
+) -> Result<Subject, ApiError> {
+    let unknown = || {
+        ApiError::new(
+            http::StatusCode::UNAUTHORIZED,
+            "unauthenticated",
+            "no certificate that the cluster knows was shown",
+        )
+        .hint("join again: platform cluster token")
+    };
+    let subject = subject(caller, headers).ok_or_else(unknown)?;
+    is_known(app, &subject)
+        .then_some(subject)
+        .ok_or_else(unknown)
+}
+
+/// Whether a credential has not been revoked.
+pub fn is_known(app: &App, subject: &Subject) -> bool {
+    let holder = match &subject.party {
+        Party::Coordinator(id) => Holder::Coordinator { id: *id },
+        Party::Agent(node) => match NodeName::new(node) {
+            Ok(node) => Holder::Agent { node },
+            Err(_) => return false,
+        },
+        // Coordinators identify gateways by their token. Only nodes use a gateway's certificate.
+        Party::Gateway(_) => return false,
+    };
+    let credential = &subject.credential;
+    app.driver
+        .read(|state| state.cluster().knows(credential, &holder))
+}
+
+/// POST /v1/certificates.
+pub async fn renew(
+    State(app): State<App>,
+    caller: Option<Extension<ConnectInfo<Caller>>>,
+    headers: HeaderMap,
+    Json(request): Json<RenewalRequest>,
+) -> Result<Json<RenewalAnswer>, ApiError> {
+    let subject = certified(&app, caller.as_deref(), &headers)?;
+    Ok(Json(RenewalAnswer {
+        certificate: certify(member(&app)?, &request.certificate_request, &subject)?,
+        coordinators: addresses(&app),
+    }))
+}
+
+/// POST /v1/routes/certificate. Nodes accept the gateway's requests to replicas by this certificate, while its token is
+/// valid.
+pub async fn certify_gateway(
+    Call { app, identity }: Call,
+    Json(request): Json<RenewalRequest>,
+) -> Result<Json<RenewalAnswer>, ApiError> {
+    identity.require(Role::Gateway)?;
+    let subject = Subject {
+        party: Party::Gateway(identity.user.to_string()),
+        credential: identity.token,
+    };
+    Ok(Json(RenewalAnswer {
+        certificate: certify(member(&app)?, &request.certificate_request, &subject)?,
+        coordinators: addresses(&app),
+    }))
+}
+
+/// PUT /v1/cluster/self.
+pub async fn announce(
+    State(app): State<App>,
+    caller: Option<Extension<ConnectInfo<Caller>>>,
+    headers: HeaderMap,
+    Json(announcement): Json<CoordinatorAnnouncement>,
+) -> Result<Json<ClusterView>, ApiError> {
+    let Party::Coordinator(id) = certified(&app, caller.as_deref(), &headers)?.party else {
+        return Err(ApiError::forbidden("only a coordinator announces itself"));
+    };
+    let command = Command::SetCoordinator(commands::SetCoordinator {
+        id,
+        address: announcement.address,
+        feature_level: announcement.feature_level,
+    });
+    let actor = format!("coordinator:{id}");
+    let applied = app.driver.propose(actor, None, command).await?;
+    if let Some(Event::Rejected { refusal }) = applied.events.first() {
+        return Err(refusal.clone().into());
+    }
+    membership(&app).await
+}
+
+/// POST /v1/cluster/leader.
+pub async fn set_leader(
+    Call { app, identity }: Call,
+    Json(request): Json<LeaderRequest>,
+) -> Result<Json<ClusterView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let status = app.driver.status().await?;
+    let to = request.coordinator;
+    let can_lead = |one: &&MemberStatus| one.id == to && one.is_voter && one.is_heard == Some(true);
+    if !status.members.iter().any(|one| can_lead(&one)) {
+        return Err(ApiError::new(
+            http::StatusCode::CONFLICT,
+            "conflict",
+            format!("coordinator {to} cannot lead now"),
+        )
+        .allowed("one that votes and is heard")
+        .hint("see them with: platform cluster status"));
+    }
+    app.driver.transfer_lead(to)?;
+    membership(&app).await
+}
+
+/// Options for removing a coordinator.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub struct RemovalQuery {
+    /// Remove it even if it has the last copy of a file.
+    #[serde(default)]
+    force: bool,
+    /// Only check whether it can be removed.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// DELETE /v1/cluster/coordinators/{id}.
+pub async fn remove(
+    Call { app, identity }: Call,
+    Path(id): Path<u64>,
+    Query(query): Query<RemovalQuery>,
+) -> Result<Json<ClusterView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let removal = app.replication.lock_removal().await;
+    let status = app.driver.status().await?;
+    let rest = status
+        .members
+        .iter()
+        .filter(|one| one.is_voter && one.id != id);
+    let (voters, heard) = rest.fold((0, 0), |(voters, heard), one| {
+        (voters + 1, heard + usize::from(one.is_heard == Some(true)))
+    });
+    if heard <= voters / 2 {
+        return Err(ApiError::new(
+            http::StatusCode::CONFLICT,
+            "conflict",
+            format!("without coordinator {id} only {heard} of {voters} could agree on anything"),
+        )
+        .allowed("a coordinator without which a majority is heard")
+        .hint("bring another one back, or add one, first"));
+    }
+    if !query.force {
+        Box::pin(storage::check_removal(&app, &status, id)).await?;
+    }
+    if query.dry_run {
+        return match addresses(&app).contains_key(&id) {
+            true => membership(&app).await,
+            false => Err(ApiError::not_found(format!("there is no coordinator {id}"))),
+        };
+    }
+    app.propose(
+        &identity,
+        None,
+        Command::RemoveCoordinator(commands::RemoveCoordinator { id }),
+    )
+    .await?;
+    drop(removal);
+    show(Call { app, identity }).await
+}
+
+/// DELETE /v1/cluster/agents/{node}.
+pub async fn revoke(
+    Call { app, identity }: Call,
+    Path(node): Path<String>,
+) -> Result<Json<ClusterView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let node = NodeName::new(&node)?;
+    app.propose(
+        &identity,
+        None,
+        Command::RevokeAgent(commands::RevokeAgent { node: node.clone() }),
+    )
+    .await?;
+    app.hub.end_session(&node);
+    membership(&app).await
+}
+
+/// GET /v1/cluster/snapshot. Returns the current state as a file that `platform cluster restore` reads.
+pub async fn snapshot(Call { app, identity }: Call) -> Result<Octets, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let file = app.driver.snapshot().await?;
+    let file = tokio::fs::File::from_std(file);
+    let body = axum::body::Body::from_stream(tokio_util::io::ReaderStream::new(file));
+    Ok(Octets::new(body))
+}
+
+/// Records the first coordinator in the state, once.
+pub async fn found(app: &App, member: &Member) -> Result<(), ApiError> {
+    let is_founded = app
+        .driver
+        .read(|state| !state.cluster().coordinators.is_empty());
+    if is_founded {
+        return Ok(());
+    }
+    let command = Command::FoundCluster(commands::FoundCluster {
+        address: member.card.address.clone(),
+        feature_level: FEATURE_LEVEL,
+        credential: member.card.credential.clone(),
+    });
+    let applied = app.driver.propose(LEADER, None, command).await?;
+    match applied.events.first() {
+        Some(Event::Rejected { refusal }) => Err(refusal.clone().into()),
+        _ => Ok(()),
+    }
+}
+
+/// The hash of the key by which an agent tells itself from every other; absent from agents of earlier versions.
+pub fn agent_key_hash(headers: &HeaderMap) -> Option<String> {
+    let key = headers.get(AGENT_KEY)?.to_str().ok()?;
+    Some(hash_secret(key))
+}

@@ -1,0 +1,9 @@
+//! Coordinators, nodes and their agents, and the settings of the cluster.
+
+pub(crate) mod agents;
+mod convert;
+pub mod members;
+pub(crate) mod nodes;
+pub(crate) mod notifications;
+pub(crate) mod settings;
+pub(crate) mod storage;

@@ -1,0 +1,205 @@
+//! Nodes: list, show, cordon, uncordon, drain, give up; their devices: quarantine, release.
+
+use super::convert::{health, node};
+use crate::server::{ApiError, App, Call, IdempotencyKey};
+use axum::Json;
+use axum::extract::{Path, State};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{self, Command};
+use coordinator_core::nodes::unknown_node;
+use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
+use platform_spec::{DeviceId, NodeName, TRUE_END_LEVEL};
+
+/// Default time until a drain stops the remaining runs: long enough for a checkpoint.
+const DEFAULT_DRAIN_MS: u64 = 10 * 60 * 1000;
+
+fn view(app: &App, name: &NodeName) -> Result<NodeView, ApiError> {
+    let seen = app.hub.seen(name);
+    app.driver.read(|state| match state.nodes().get(name) {
+        Some(node) => Ok(node::node_view(node, seen.as_ref())),
+        None => Err(unknown_node(name.as_str(), state.nodes().keys()).into()),
+    })
+}
+
+/// GET /v1/nodes.
+pub async fn list(State(app): State<App>) -> Json<NodeList> {
+    let nodes = app.driver.read(|state| {
+        state
+            .nodes()
+            .values()
+            .map(|node| node::node_view(node, app.hub.seen(&node.description.name).as_ref()))
+            .collect()
+    });
+    Json(NodeList { nodes })
+}
+
+/// GET /v1/nodes/{node}.
+pub async fn show(
+    State(app): State<App>,
+    Path(node): Path<String>,
+) -> Result<Json<NodeView>, ApiError> {
+    Ok(Json(view(&app, &NodeName::new(&node)?)?))
+}
+
+/// What a change of a node was asked with.
+struct Asked {
+    call: Call,
+    key: IdempotencyKey,
+    name: NodeName,
+    request: NodeRequest,
+}
+
+impl Asked {
+    /// Only platform administrators change nodes.
+    fn by(
+        call: Call,
+        Path(node): Path<String>,
+        key: IdempotencyKey,
+        Json(request): Json<NodeRequest>,
+    ) -> Result<Self, ApiError> {
+        call.identity.require(Role::PlatformAdmin)?;
+        let name = NodeName::new(&node)?;
+        Ok(Self {
+            call,
+            key,
+            name,
+            request,
+        })
+    }
+
+    fn reason(&self) -> String {
+        let reason = self.request.reason.clone();
+        reason.unwrap_or_else(|| "no reason given".to_owned())
+    }
+
+    /// Does it, unless this is a dry run. `evicts`: the runs of the node end.
+    async fn change(self, command: Command, evicts: bool) -> Result<Json<NodeChange>, ApiError> {
+        let Call { app, identity } = &self.call;
+        let before = view(app, &self.name)?;
+        if !self.request.dry_run {
+            app.propose(identity, self.key.checked()?, command).await?;
+        }
+        Ok(Json(NodeChange {
+            node: view(app, &self.name)?,
+            affected_runs: if evicts { before.runs } else { Vec::new() },
+            dry_run: self.request.dry_run,
+        }))
+    }
+
+    /// The device that the request names.
+    fn device(&self) -> Result<DeviceId, ApiError> {
+        let text = self.request.device.as_ref().ok_or_else(|| {
+            ApiError::invalid("no device is named").allowed("its index on the node, or its id")
+        })?;
+        self.call.app.driver.read(|state| {
+            let found = state.nodes().get(&self.name);
+            let unknown = || unknown_node(self.name.as_str(), state.nodes().keys());
+            let device = health::device_named(found.ok_or_else(unknown)?, text);
+            state.faults_with(&self.name, &device)?;
+            Ok(device)
+        })
+    }
+}
+
+/// POST /v1/nodes/{node}/cordon.
+pub async fn cordon(
+    call: Call,
+    node: Path<String>,
+    key: IdempotencyKey,
+    request: Json<NodeRequest>,
+) -> Result<Json<NodeChange>, ApiError> {
+    let asked = Asked::by(call, node, key, request)?;
+    let node = asked.name.clone();
+    let reason = asked.reason();
+    let command = Command::Cordon(commands::Cordon { node, reason });
+    asked.change(command, false).await
+}
+
+/// POST /v1/nodes/{node}/uncordon.
+pub async fn uncordon(
+    call: Call,
+    node: Path<String>,
+    key: IdempotencyKey,
+    request: Json<NodeRequest>,
+) -> Result<Json<NodeChange>, ApiError> {
+    let asked = Asked::by(call, node, key, request)?;
+    let node = asked.name.clone();
+    let command = Command::Uncordon(commands::Uncordon { node });
+    asked.change(command, false).await
+}
+
+/// POST /v1/nodes/{node}/give-up.
+pub async fn give_up(
+    call: Call,
+    node: Path<String>,
+    key: IdempotencyKey,
+    request: Json<NodeRequest>,
+) -> Result<Json<NodeChange>, ApiError> {
+    let asked = Asked::by(call, node, key, request)?;
+    let node = asked.name.clone();
+    let silent_since_us = asked.call.app.driver.read(|state| {
+        let lost_us = state.nodes().get(&node)?.lost_us;
+        lost_us.filter(|_| state.cluster().supports(TRUE_END_LEVEL))
+    });
+    let command = Command::GiveUp(commands::GiveUp {
+        silent_since_us,
+        node,
+        reason: asked.reason(),
+    });
+    asked.change(command, true).await
+}
+
+/// POST /v1/nodes/{node}/drain.
+pub async fn drain(
+    call: Call,
+    node: Path<String>,
+    key: IdempotencyKey,
+    request: Json<NodeRequest>,
+) -> Result<Json<NodeChange>, ApiError> {
+    let asked = Asked::by(call, node, key, request)?;
+    let node = asked.name.clone();
+    let command = Command::Drain(commands::Drain {
+        node,
+        reason: asked.reason(),
+        grace_ms: asked.request.deadline_ms.unwrap_or(DEFAULT_DRAIN_MS),
+    });
+    asked.change(command, true).await
+}
+
+/// POST /v1/nodes/{node}/quarantine.
+pub async fn quarantine(
+    call: Call,
+    node: Path<String>,
+    key: IdempotencyKey,
+    request: Json<NodeRequest>,
+) -> Result<Json<NodeChange>, ApiError> {
+    let asked = Asked::by(call, node, key, request)?;
+    let node = asked.name.clone();
+    let device = asked.device()?;
+    let mut devices = view(&asked.call.app, &node)?.devices.into_iter();
+    let found = devices.find(|known| *known.id == *device.0);
+    let command = Command::Quarantine(commands::Quarantine {
+        node,
+        device,
+        reason: asked.reason(),
+    });
+    let Json(change) = asked.change(command, false).await?;
+    Ok(Json(NodeChange {
+        affected_runs: found.map(|found| found.runs).unwrap_or_default(),
+        ..change
+    }))
+}
+
+/// POST /v1/nodes/{node}/release.
+pub async fn release(
+    call: Call,
+    node: Path<String>,
+    key: IdempotencyKey,
+    request: Json<NodeRequest>,
+) -> Result<Json<NodeChange>, ApiError> {
+    let asked = Asked::by(call, node, key, request)?;
+    let node = asked.name.clone();
+    let device = asked.device()?;
+    let command = Command::ReleaseDevice(commands::ReleaseDevice { node, device });
+    asked.change(command, false).await
+}

@@ -1,0 +1,372 @@
+//! Settings of platform engineers: tenants, quotas, pools and policy; and who the caller is.
+
+use super::convert::{policy, quota};
+use crate::runs::convert::spec;
+use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
+use axum::Json;
+use axum::extract::{Path, State};
+use coordinator_admission::policy::{Pool, PoolOrder, Role};
+use coordinator_admission::quotas::Exception;
+use coordinator_core::commands::{self, Command, ParentChange, QuotaChange};
+use coordinator_core::state::State as Replicated;
+use coordinator_scheduler::forecast;
+use platform_proto::http::{
+    ExceptionRequest, ExceptionView, PolicyTest, PolicyTested, PolicyView, PoolList, PoolRequest,
+    PoolView, QuotaList, QuotaRequest, QuotaView, RefusedUnderPolicy, TenantChange, TenantList,
+    TenantRequest, TenantView,
+};
+use platform_spec::{PoolName, TenantName};
+use std::collections::BTreeMap;
+
+/// Most runs that one test of a policy checks: it takes a few milliseconds, in which no change is applied.
+const MOST_REHEARSED: usize = 10_000;
+
+fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> TenantView {
+    let tenant = state.tenants().get(name);
+    TenantView {
+        name: name.to_string(),
+        created_us: tenant.map_or(0, |tenant| tenant.created_us),
+        parent: tenant
+            .and_then(|tenant| tenant.parent.as_ref())
+            .map(ToString::to_string),
+        weight: tenant.map_or(1, |tenant| tenant.weight),
+        live_runs: state
+            .live()
+            .iter()
+            .filter_map(|id| state.runs().get(id))
+            .filter(|run| run.tenant == *name)
+            .count() as u64,
+        quotas: state
+            .pools()
+            .keys()
+            .flat_map(|pool| quota::quota_views(state, name, pool))
+            .collect(),
+        // Only those who may see the tenant read its exceptions and their reasons.
+        exceptions: tenant
+            .filter(|_| identity.may_see(name))
+            .into_iter()
+            .flat_map(|tenant| &tenant.exceptions)
+            .map(|(exception, allowance)| ExceptionView {
+                exception: exception.as_str().to_owned(),
+                reason: allowance.reason.clone(),
+                by: allowance.by.clone(),
+                since_us: allowance.since_us,
+            })
+            .collect(),
+    }
+}
+
+/// GET /v1/tenants.
+pub async fn tenants(Call { app, identity }: Call) -> Json<TenantList> {
+    Json(app.driver.read(|state| {
+        TenantList {
+            tenants: state
+                .tenants()
+                .keys()
+                .map(|name| tenant_view(state, &identity, name))
+                .collect(),
+        }
+    }))
+}
+
+/// POST /v1/tenants.
+pub async fn create_tenant(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<TenantRequest>,
+) -> Result<Json<TenantView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let tenant = TenantName::new(&request.name)?;
+    let parent = request.parent.as_deref().map(TenantName::new).transpose()?;
+    app.propose(
+        &identity,
+        key.checked()?,
+        Command::CreateTenant(commands::CreateTenant {
+            tenant: tenant.clone(),
+            parent,
+            weight: request.weight,
+        }),
+    )
+    .await?;
+    let view = |state: &Replicated| tenant_view(state, &identity, &tenant);
+    Ok(Json(app.driver.read(view)))
+}
+
+/// PUT /v1/tenants/{tenant}.
+pub async fn set_tenant(
+    Call { app, identity }: Call,
+    Path(tenant): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<TenantChange>,
+) -> Result<Json<TenantView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let tenant = TenantName::new(&tenant)?;
+    let parent = match (request.parent.as_deref(), request.top) {
+        (Some(_), true) => {
+            return Err(ApiError::invalid(
+                "a tenant cannot be at the top and under another at once",
+            ));
+        }
+        (Some(parent), false) => ParentChange::Under(TenantName::new(parent)?),
+        (None, true) => ParentChange::Top,
+        (None, false) => ParentChange::Keep,
+    };
+    if request.dry_run {
+        return app.driver.read(|state| {
+            state.check_tenant_change(&tenant, &parent, request.weight)?;
+            let mut view = tenant_view(state, &identity, &tenant);
+            view.weight = request.weight.unwrap_or(view.weight);
+            if parent != ParentChange::Keep {
+                view.parent = request.parent;
+            }
+            Ok(Json(view))
+        });
+    }
+    let command = Command::SetTenant(commands::SetTenant {
+        tenant: tenant.clone(),
+        parent,
+        weight: request.weight,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    let view = |state: &Replicated| tenant_view(state, &identity, &tenant);
+    Ok(Json(app.driver.read(view)))
+}
+
+/// PUT /v1/tenants/{tenant}/exceptions/{exception}.
+pub async fn allow(
+    Call { app, identity }: Call,
+    Path(named): Path<(String, String)>,
+    key: IdempotencyKey,
+    Json(request): Json<ExceptionRequest>,
+) -> Result<Json<TenantView>, ApiError> {
+    set_exception(&app, &identity, named, &key, Some(request.reason)).await
+}
+
+/// DELETE /v1/tenants/{tenant}/exceptions/{exception}.
+pub async fn disallow(
+    Call { app, identity }: Call,
+    Path(named): Path<(String, String)>,
+    key: IdempotencyKey,
+) -> Result<Json<TenantView>, ApiError> {
+    set_exception(&app, &identity, named, &key, None).await
+}
+
+async fn set_exception(
+    app: &App,
+    identity: &Identity,
+    (tenant, exception): (String, String),
+    key: &IdempotencyKey,
+    reason: Option<String>,
+) -> Result<Json<TenantView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let tenant = TenantName::new(&tenant)?;
+    let exception = Exception::parse(&exception).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "{exception:?} is no exception that a tenant may have"
+        ))
+        .allowed(Exception::ALL.map(Exception::as_str).join(", "))
+    })?;
+    let command = Command::SetException(commands::SetException {
+        tenant: tenant.clone(),
+        exception,
+        reason,
+    });
+    app.propose(identity, key.checked()?, command).await?;
+    let view = |state: &Replicated| tenant_view(state, identity, &tenant);
+    Ok(Json(app.driver.read(view)))
+}
+
+/// GET /v1/quotas.
+pub async fn quotas(State(app): State<App>) -> Json<QuotaList> {
+    Json(app.driver.read(|state| {
+        QuotaList {
+            quotas: state
+                .tenants()
+                .keys()
+                .flat_map(|tenant| {
+                    state
+                        .pools()
+                        .keys()
+                        .flat_map(move |pool| quota::quota_views(state, tenant, pool))
+                })
+                .collect(),
+        }
+    }))
+}
+
+/// PUT /v1/quotas.
+pub async fn set_quota(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<QuotaRequest>,
+) -> Result<Json<QuotaView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let tenant = TenantName::new(&request.tenant)?;
+    let pool = PoolName::new(&request.pool)?;
+    let change = QuotaChange {
+        tenant: tenant.clone(),
+        pool,
+        model: request.model.clone(),
+        gpu_milli: request.gpu_milli,
+        limit_milli: request.limit_milli,
+        lend_milli: request.lend_milli,
+    };
+    if request.dry_run {
+        // The trial makes many plans. Use a copy of the state, so that other requests do not wait.
+        let (view, copy) = app.driver.read(|state| {
+            state.check_quota_change(&change)?;
+            let view = quota::quota_view(state, &tenant, change.meter());
+            Ok::<_, ApiError>((view, state.live_copy()))
+        })?;
+        let now_us = coordinator_driver::now_us().max(copy.time_us());
+        let preempts = tokio::task::spawn_blocking(move || {
+            forecast::preempted_by(copy, now_us, &Command::SetQuota(change))
+        })
+        .await
+        .map_err(|_| ApiError::unavailable("the trial of the change did not end well"))?;
+        let preempts = app.driver.read(|state| {
+            preempts
+                .into_iter()
+                .map(|preemption| quota::preempted_view(state, preemption))
+                .collect()
+        });
+        return Ok(Json(QuotaView {
+            gpu_milli: request.gpu_milli,
+            limit_milli: request.limit_milli,
+            lend_milli: request.lend_milli,
+            preempts,
+            ..view
+        }));
+    }
+    app.propose(&identity, key.checked()?, Command::SetQuota(change.clone()))
+        .await?;
+    Ok(Json(app.driver.read(|state| {
+        quota::quota_view(state, &tenant, change.meter())
+    })))
+}
+
+fn pool_view(state: &Replicated, pool: &Pool) -> PoolView {
+    let nodes: Vec<_> = state
+        .nodes()
+        .values()
+        .filter(|node| node.description.pool == pool.name)
+        .collect();
+    let mut devices: BTreeMap<String, u64> = BTreeMap::new();
+    for device in nodes.iter().flat_map(|node| &node.description.devices) {
+        *devices.entry(device.model.clone()).or_default() += 1;
+    }
+    PoolView {
+        name: pool.name.to_string(),
+        description: pool.description.clone(),
+        order: pool.order.as_str().to_owned(),
+        age_bound_ms: (pool.order != PoolOrder::Fifo).then_some(pool.age_bound_ms),
+        nodes: nodes.len() as u64,
+        gpu_milli: devices.values().sum::<u64>() * 1000,
+        devices,
+        used_milli: nodes
+            .iter()
+            .flat_map(|node| &node.devices)
+            .map(|grants| u64::from(grants.share_milli))
+            .sum(),
+        waiting: state.queues().waiting(&pool.name) as u64,
+        simulated: nodes.iter().any(|node| node.is_simulated()),
+    }
+}
+
+/// GET /v1/pools.
+pub async fn pools(State(app): State<App>) -> Json<PoolList> {
+    Json(app.driver.read(|state| {
+        PoolList {
+            pools: state
+                .pools()
+                .values()
+                .map(|pool| pool_view(state, pool))
+                .collect(),
+        }
+    }))
+}
+
+/// PUT /v1/pools/{pool}.
+pub async fn set_pool(
+    Call { app, identity }: Call,
+    Path(pool): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<PoolRequest>,
+) -> Result<Json<PoolView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let pool = PoolName::new(&pool)?;
+    let command = Command::SetPool(commands::SetPool {
+        pool: pool.clone(),
+        description: request.description,
+        order: request
+            .order
+            .as_deref()
+            .map(quota::pool_order)
+            .transpose()?,
+        age_bound_ms: request.age_bound_ms,
+        must_exist: request.must_exist,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    app.driver.read(|state| match state.pools().get(&pool) {
+        Some(pool) => Ok(Json(pool_view(state, pool))),
+        None => Err(coordinator_admission::runs::unknown_pool(pool.as_str(), state.pools()).into()),
+    })
+}
+
+/// GET /v1/policy.
+pub async fn policy(State(app): State<App>) -> Json<PolicyView> {
+    Json(
+        app.driver
+            .read(|state| policy::policy_view(state.policy(), crate::access::sso::policy(state))),
+    )
+}
+
+/// PUT /v1/policy.
+pub async fn set_policy(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<PolicyView>,
+) -> Result<Json<PolicyView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let sign_on = app.driver.read(|state| {
+        let is_current = request.version == state.policy().version;
+        is_current.then(|| crate::access::sso::policy(state))
+    });
+    if request.sign_on.is_some() && sign_on.is_some_and(|now| now != request.sign_on) {
+        return Err(ApiError::invalid("this request cannot change sign_on")
+            .hint("use PUT /v1/policy/sign-on, or: platform sign-on set"));
+    }
+    let policy_asked = app
+        .driver
+        .read(|state| policy::policy_from_http(request, state.policy()))?;
+    let command = Command::SetPolicy(commands::SetPolicy {
+        policy: Box::new(policy_asked),
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    Ok(policy(State(app)).await)
+}
+
+/// POST /v1/policy/test.
+pub async fn test_policy(
+    Call { app, identity }: Call,
+    Json(request): Json<PolicyTest>,
+) -> Result<Json<PolicyTested>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    app.driver.read(|state| {
+        let policy = policy::policy_from_http(request.policy, state.policy())?;
+        state.check_policy(&policy)?;
+        let (judged, refused) = state.rehearse(&policy, request.since_us, MOST_REHEARSED, |spec| {
+            spec::check_loader(&spec.environment)
+        });
+        let refused = refused.into_iter().map(|one| RefusedUnderPolicy {
+            what: one.what,
+            user: one.user.to_string(),
+            tenant: one.tenant.to_string(),
+            message: one.refusal.message,
+        });
+        Ok(Json(PolicyTested {
+            judged: judged as u64,
+            refused: refused.collect(),
+        }))
+    })
+}

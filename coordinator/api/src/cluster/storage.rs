@@ -1,0 +1,159 @@
+//! Stored data across the cluster: its health, the check before a coordinator is removed, and the parts of a backup.
+
+use crate::server::streaming::Octets;
+use crate::server::{ApiError, App, Call};
+use axum::Json;
+use axum::body::Body;
+use axum::http::StatusCode;
+use coordinator_admission::policy::Role;
+use coordinator_replica::GroupStatus;
+use coordinator_replica::files::{RemovalRisk, write_quorum};
+use coordinator_tracking::{DiskSpace, hex};
+use platform_proto::http::{BackupContents, CoordinatorDisk, FileStoreView, StorageView};
+use platform_spec::INTEGRITY_LEVEL;
+use std::collections::BTreeSet;
+
+/// Requests to the other coordinators would only run into a timeout.
+fn reachable(status: &GroupStatus) -> BTreeSet<u64> {
+    let heard = status
+        .members
+        .iter()
+        .filter(|one| one.is_heard == Some(true));
+    heard.map(|one| one.id).collect()
+}
+
+fn voters(status: &GroupStatus, members: &BTreeSet<u64>) -> Vec<u64> {
+    let voters = status
+        .members
+        .iter()
+        .filter(|one| one.is_voter && members.contains(&one.id));
+    voters.map(|one| one.id).collect()
+}
+
+fn disk_view(space: &DiskSpace) -> CoordinatorDisk {
+    let state = match (space.is_full(), space.is_low()) {
+        (true, _) => "full",
+        (false, true) => "low",
+        (false, false) => "ok",
+    };
+    CoordinatorDisk {
+        state: state.to_owned(),
+        free_bytes: space.free_bytes,
+        reserve_bytes: space.reserve_bytes,
+    }
+}
+
+/// Files and disks as the leader sees them.
+pub async fn view(app: &App, role: Role) -> Option<StorageView> {
+    let status = app.driver.status().await.ok()?;
+    let members = app.replication.members()?;
+    let report = app.replication.report(reachable(&status)).await?;
+    let (health, disks) = (report.health, report.disks);
+    let is_healthy = |id: &&u64| {
+        health.missing.contains_key(*id) && !disks.get(*id).is_some_and(DiskSpace::is_full)
+    };
+    let spare = |group: Vec<u64>| {
+        group
+            .iter()
+            .filter(is_healthy)
+            .count()
+            .saturating_sub(write_quorum(group.len()))
+    };
+    // The log needs a majority of the voters, and an upload a majority of all members.
+    let spare = spare(voters(&status, &members)).min(spare(Vec::from_iter(members)));
+    let stores = health.missing.iter().map(|(id, missing)| FileStoreView {
+        id: *id,
+        missing_files: *missing,
+        disk: disks.get(id).map(disk_view),
+    });
+    Some(StorageView {
+        files: health.total,
+        under_replicated: health.under_replicated,
+        single_copy: health.single_copy,
+        unavailable: health.unavailable,
+        unavailable_files: match role.includes(Role::PlatformAdmin) {
+            true => report.unavailable,
+            false => Vec::new(),
+        },
+        may_fail: health.may_fail.min(spare),
+        coordinators: stores.collect(),
+    })
+}
+
+/// Rejects the removal of a coordinator that has, or may have, the last copy of a file.
+pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(), ApiError> {
+    let Some(members) = app
+        .replication
+        .members()
+        .filter(|members| members.contains(&id))
+    else {
+        return Ok(());
+    };
+    let references = app.replication.load_references().await;
+    let (survey, _) = app.replication.survey(&members, &reachable(status)).await;
+    let mut remaining = voters(status, &members);
+    remaining.retain(|voter| *voter != id);
+    let wait = "wait until `platform cluster status` shows no under-replicated files";
+    let (cause, remedy) = match (survey.check_removal(id, &remaining), references) {
+        (Err(RemovalRisk::LastCopy(files)), _) => (
+            format!("has the last copy of {files} of the stored files"),
+            format!("keep it running, and {wait}"),
+        ),
+        (Err(RemovalRisk::PossiblyLastCopy(files)), _) => (
+            format!("is unreachable, and may have the last copy of {files} of the stored files"),
+            format!(
+                "start it, or copy `blobs` from its disk or a backup to another coordinator, and {wait}"
+            ),
+        ),
+        (Err(RemovalRisk::Unknown), _) => (
+            "may have the last copy of files: too few coordinators listed theirs".to_owned(),
+            "check the others with `platform cluster status`, and try again".to_owned(),
+        ),
+        (Ok(()), Err(error)) if !survey.health().missing.contains_key(&id) => (
+            format!("may have the last copy of files, which cannot be checked: {error}"),
+            "try again when the database is available".to_owned(),
+        ),
+        (Ok(()), _) => return Ok(()),
+    };
+    Err(ApiError::new(
+        StatusCode::CONFLICT,
+        "conflict",
+        format!("coordinator {id} {cause}"),
+    )
+    .hint(format!(
+        "{remedy}. To accept the loss: platform cluster remove {id} --force"
+    )))
+}
+
+/// GET /v1/cluster/database.
+pub async fn database(Call { app, identity }: Call) -> Result<Octets, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    Ok(Octets::new(Body::from_stream(app.tracking.dump().await?)))
+}
+
+/// GET /v1/cluster/files.
+pub async fn files(Call { app, identity }: Call) -> Result<Json<BackupContents>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let members = app.replication.members().ok_or_else(|| {
+        let message =
+            format!("listing all files needs feature level {INTEGRITY_LEVEL} on every coordinator");
+        ApiError::new(StatusCode::CONFLICT, "conflict", message)
+            .hint("finish the upgrade, or see \"Back up with other tools\" in docs/maintain.md")
+    })?;
+    app.replication.load_references().await?;
+    let reachable = reachable(&app.driver.status().await?);
+    let (survey, _) = app.replication.survey(&members, &reachable).await;
+    // Any majority has every acknowledged file.
+    let responded = survey.health().missing.len();
+    if responded < write_quorum(members.len()) {
+        let message = format!(
+            "only {responded} of {} coordinators listed their files",
+            members.len()
+        );
+        return Err(ApiError::unavailable(message).hint("platform cluster status"));
+    }
+    Ok(Json(BackupContents {
+        files: survey.files().iter().map(|file| hex(file)).collect(),
+        partial_database: app.tracking.keeps_a_part() && members.len() > 1,
+    }))
+}

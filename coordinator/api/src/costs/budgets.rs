@@ -1,0 +1,119 @@
+//! Budgets: list, show, set, remove.
+
+use super::convert::{budget_from_http, budget_view};
+use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
+use axum::Json;
+use axum::extract::Path;
+use coordinator_admission::policy::Role;
+use coordinator_admission::quotas::tenant_and_above;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::budgets::{BudgetAccount, BudgetScope};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::State as Replicated;
+use platform_proto::http::{BudgetList, BudgetRequest, BudgetView};
+use platform_spec::TenantName;
+
+/// Whoever is bound by a budget may read it: everybody those of cost tags, a tenant its own and those of the tenants
+/// above it. Tenant administrators also read those below, and platform administrators all.
+fn may_see(state: &Replicated, identity: &Identity, account: &BudgetAccount) -> bool {
+    match &account.budget.scope {
+        _ if identity.role.includes(Role::PlatformAdmin) => true,
+        BudgetScope::Tag { .. } => true,
+        BudgetScope::Tenant(tenant) => {
+            identity.may_see(tenant)
+                || tenant_and_above(state.tenants(), &identity.tenant)
+                    .any(|above| above.name == *tenant)
+        }
+    }
+}
+
+fn view(state: &Replicated, account: &BudgetAccount) -> BudgetView {
+    let now_us = coordinator_driver::now_us().max(state.time_us());
+    budget_view(account, &state.policy().currency, now_us, &[])
+}
+
+/// The budgets to which a run is charged, as far as the caller may see them.
+pub fn of_run(
+    state: &Replicated,
+    identity: &Identity,
+    tenant: &TenantName,
+    spec: &WorkloadSpec,
+) -> Vec<BudgetView> {
+    state
+        .budgets_of(tenant, spec)
+        .filter(|account| may_see(state, identity, account))
+        .map(|account| view(state, account))
+        .collect()
+}
+
+fn show(app: &App, identity: &Identity, name: &str) -> Result<Json<BudgetView>, ApiError> {
+    app.driver.read(|state| {
+        let account = state.budget(name)?;
+        if !may_see(state, identity, account) {
+            return Err(
+                ApiError::not_found(format!("budget {name:?} does not exist"))
+                    .hint("see the budgets with: platform budgets list"),
+            );
+        }
+        Ok(Json(view(state, account)))
+    })
+}
+
+/// GET /v1/budgets.
+pub async fn list(Call { app, identity }: Call) -> Json<BudgetList> {
+    Json(app.driver.read(|state| {
+        BudgetList {
+            budgets: state
+                .budgets()
+                .filter(|account| may_see(state, &identity, account))
+                .map(|account| view(state, account))
+                .collect(),
+        }
+    }))
+}
+
+/// PUT /v1/budgets/{budget}.
+pub async fn set(
+    Call { app, identity }: Call,
+    Path(name): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<BudgetRequest>,
+) -> Result<Json<BudgetView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let dry_run = request.dry_run;
+    let budget = budget_from_http(&name, request)?;
+    if dry_run {
+        return app.driver.read(|state| {
+            let account = state.budget_to_be(&budget)?.told(state.time_us());
+            let now_us = coordinator_driver::now_us().max(state.time_us());
+            Ok(Json(budget_view(
+                &account,
+                &state.policy().currency,
+                now_us,
+                &state.held_back_by(&account),
+            )))
+        });
+    }
+    let command = Command::SetBudget(commands::SetBudget {
+        budget: Box::new(budget),
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    show(&app, &identity, &name)
+}
+
+/// DELETE /v1/budgets/{budget}. Returns the removed budget.
+pub async fn remove(
+    Call { app, identity }: Call,
+    Path(name): Path<String>,
+    key: IdempotencyKey,
+) -> Result<Json<BudgetView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let removed = show(&app, &identity, &name)?;
+    app.propose(
+        &identity,
+        key.checked()?,
+        Command::RemoveBudget(commands::RemoveBudget { name }),
+    )
+    .await?;
+    Ok(removed)
+}

@@ -1,0 +1,254 @@
+//! The time zone, the history of prices, and a month's cost for finance: as a FOCUS file, and by cost centre.
+
+use super::report::{Unstored, whole_gpu_us};
+use crate::server::streaming::Octets;
+use crate::server::{ApiError, App, Call, Identity};
+use axum::Json;
+use axum::extract::{Query, State};
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::costs::ChargebackRules;
+use coordinator_core::state::State as Replicated;
+use coordinator_finance::{
+    CentreCost, Month, Served, Statement, discount_spans, focus_csv, focus_parquet, parse_month,
+    price_spans,
+};
+use coordinator_services::time_zone::look_up;
+use platform_proto::http::{
+    ChargebackReport, ChargebackRow, DiscountPeriod, FromBooks, PriceHistory, PricePeriod,
+    TimeZoneView, UtcOffset,
+};
+use platform_spec::PEOPLE_LEVEL;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// Which time zone.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TimeZoneQuery {
+    /// Name of a time zone, to see its offsets. Absent: the time zone of the policy.
+    time_zone: Option<String>,
+}
+
+/// GET /v1/time-zone.
+pub async fn time_zone(
+    State(app): State<App>,
+    Query(query): Query<TimeZoneQuery>,
+) -> Result<Json<TimeZoneView>, ApiError> {
+    let zone = match query.time_zone {
+        Some(name) => look_up(&name)?,
+        None => app.driver.read(|state| state.policy().time_zone.clone()),
+    };
+    let offsets = zone.offsets.iter();
+    Ok(Json(TimeZoneView {
+        time_zone: zone.label().to_owned(),
+        offsets: offsets
+            .map(|&(from_us, seconds)| UtcOffset { from_us, seconds })
+            .collect(),
+    }))
+}
+
+/// GET /v1/prices.
+pub async fn prices(State(app): State<App>) -> Result<Json<PriceHistory>, ApiError> {
+    let (lists, scheduled) = app.driver.read(|state| {
+        let lists = state.finance_history().prices.clone();
+        is_recorded(state).map(|()| (lists, state.policy().scheduled_prices.clone()))
+    })?;
+    let prices = price_spans(&lists, &scheduled)
+        .into_iter()
+        .map(|span| PricePeriod {
+            gpu_model: Some(span.of).filter(|model| !model.is_empty()),
+            price_micro: span.value.0,
+            currency: span.value.1,
+            from_us: span.from_us,
+            until_us: span.until_us,
+        });
+    let discounts = discount_spans(&lists)
+        .into_iter()
+        .map(|span| DiscountPeriod {
+            runs_of: span.of,
+            percent: span.value,
+            from_us: span.from_us,
+            until_us: span.until_us,
+        });
+    Ok(Json(PriceHistory {
+        prices: prices.collect(),
+        discounts: discounts.collect(),
+    }))
+}
+
+fn is_recorded(state: &Replicated) -> Result<(), ApiError> {
+    if state.rules() >= PEOPLE_LEVEL {
+        return Ok(());
+    }
+    let message = "prices and devices are recorded only when all coordinators have this release";
+    let refusal = Refusal::new(RefusalKind::Conflict, message);
+    Err(refusal
+        .hint("see their versions with: platform cluster status")
+        .into())
+}
+
+/// Month and format of the file.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExportQuery {
+    /// Month in the platform's time zone, such as `2026-11`.
+    month: String,
+    /// `focus` (CSV) or `focus-parquet`. Absent: `focus`.
+    format: Option<String>,
+    /// Use the cost centres of today. Absent: those at the end of the month.
+    current_rules: Option<bool>,
+    /// Export even if the database lacks records of the month.
+    allow_incomplete: Option<bool>,
+}
+
+/// GET /v1/cost/export.
+pub async fn export(
+    Call { app, identity }: Call,
+    Query(query): Query<ExportQuery>,
+) -> Result<Octets, ApiError> {
+    let write = match query.format.as_deref() {
+        None | Some("focus") => focus_csv,
+        Some("focus-parquet") => focus_parquet,
+        Some(other) => {
+            let unknown = ApiError::invalid(format!("format {other:?} is not known"));
+            return Err(unknown.allowed("focus, focus-parquet"));
+        }
+    };
+    let statement = statement(&app, &identity, &query.month, query.current_rules).await?;
+    // A file has no place for a warning.
+    let Json(books) = app.with_missing(statement.month.start_us, ()).await?;
+    if let Some(missing) = books
+        .missing
+        .filter(|_| query.allow_incomplete != Some(true))
+    {
+        let (records, month) = (missing.records, &query.month);
+        let message =
+            format!("the database lacks {records} records, so the cost of {month} may be too low");
+        let refusal = Refusal::new(RefusalKind::Conflict, message);
+        return Err(refusal
+            .hint("export what there is with: --allow-incomplete")
+            .into());
+    }
+    let file = computed(move || write(&statement)).await?;
+    Ok(Octets::new(
+        file.map_err(|error| ApiError::internal(error.to_string()))?,
+    ))
+}
+
+/// Month of the report.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChargebackQuery {
+    /// Month in the platform's time zone, such as `2026-11`.
+    month: String,
+    /// Use the cost centres and the rule for shared cost of today. Absent: those at the end of the month.
+    current_rules: Option<bool>,
+}
+
+/// GET /v1/cost/chargeback.
+pub async fn chargeback(
+    Call { app, identity }: Call,
+    Query(query): Query<ChargebackQuery>,
+) -> Result<Json<FromBooks<ChargebackReport>>, ApiError> {
+    let statement = statement(&app, &identity, &query.month, query.current_rules).await?;
+    let report = computed(move || report(&statement)).await?;
+    app.with_missing(report.since_us, report).await
+}
+
+/// A month of a large cluster takes too long for a thread that answers requests.
+async fn computed<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| ApiError::internal(error.to_string()))
+}
+
+/// The month's ledger rows that the caller may see: the same as for GET /v1/cost.
+async fn statement(
+    app: &App,
+    identity: &Identity,
+    month: &str,
+    current_rules: Option<bool>,
+) -> Result<Statement, ApiError> {
+    let date = parse_month(month).ok_or_else(|| {
+        ApiError::invalid(format!("{month:?} is not a month"))
+            .allowed("year and month, as in 2026-11")
+    })?;
+    let tenants = identity.reads();
+    let (mut statement, unstored) = app.driver.read(|state| {
+        is_recorded(state)?;
+        let now_us = coordinator_driver::now_us().max(state.time_us());
+        let policy = state.policy();
+        let mut month = Month::new(&policy.time_zone, date, now_us, state.finance_history());
+        if now_us < month.start_us {
+            let current = policy.time_zone.date(now_us).month_text();
+            let early = ApiError::invalid(format!("{} has not begun", month.name));
+            return Err(early.allowed(format!("{current} or an earlier month")));
+        }
+        if current_rules == Some(true) {
+            month.rules = ChargebackRules::of(&policy.finance, state.tenants());
+        }
+        let served: Served = state
+            .past_runs(month.start_us)
+            .filter_map(|run| {
+                let version = run.spec.serving?.version;
+                Some((run.id, (run.spec.name.clone(), version)))
+            })
+            .collect();
+        let statement = Statement::new(month, policy.currency.clone(), served, tenants.is_none());
+        Ok((statement, Unstored::of(state, now_us)))
+    })?;
+    let window = (statement.month.start_us, statement.month.until_us);
+    let add = &mut |row: &_| statement.add(row);
+    let stored = app
+        .tracking
+        .ledger(window, unstored.through, tenants.as_ref(), add)
+        .await?;
+    unstored
+        .rows(stored, tenants.as_ref())
+        .for_each(|row| statement.add(row));
+    Ok(statement)
+}
+
+fn report(statement: &Statement) -> ChargebackReport {
+    let chargeback = statement.chargeback();
+    let kept = CentreCost {
+        shared: chargeback.kept,
+        ..CentreCost::default()
+    };
+    let month = &statement.month;
+    let centres = chargeback.centres.iter();
+    let all: Vec<CentreCost> = chargeback.centres.values().copied().chain([kept]).collect();
+    ChargebackReport {
+        month: month.name.clone(),
+        since_us: month.start_us,
+        until_us: month.until_us,
+        finished: month.until_us == month.end_us,
+        currency: statement.currency.clone(),
+        shared_cost: statement.is_whole.then_some(month.rules.policy.shared_cost),
+        rows: centres
+            .map(|(name, cost)| row(name.as_deref(), &[*cost]))
+            .collect(),
+        kept: row(None, &[kept]),
+        total: row(None, &all),
+    }
+}
+
+/// The sum of some costs.
+fn row(cost_centre: Option<&str>, costs: &[CentreCost]) -> ChargebackRow {
+    let sum = |micro: fn(&CentreCost) -> u64| costs.iter().map(micro).fold(0, u64::saturating_add);
+    let usage_micro = sum(|cost| cost.usage_micro);
+    let idle_micro = sum(|cost| cost.shared.idle_micro);
+    let platform_micro = sum(|cost| cost.shared.platform_micro);
+    ChargebackRow {
+        cost_centre: cost_centre.unwrap_or_default().to_owned(),
+        gpu_us: whole_gpu_us(costs.iter().map(|cost| cost.gpu_milli_us).sum()),
+        discount_micro: sum(|cost| cost.discount_micro),
+        usage_micro,
+        idle_micro,
+        platform_micro,
+        total_micro: usage_micro
+            .saturating_add(idle_micro)
+            .saturating_add(platform_micro),
+    }
+}

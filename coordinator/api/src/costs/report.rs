@@ -1,0 +1,193 @@
+//! Costs: of released devices from the ledger, of devices in use from the state.
+
+use crate::server::{ApiError, App, Call};
+use axum::Json;
+use axum::extract::Query;
+use coordinator_core::state::State;
+use coordinator_tracking::{CostBy, CostTotal};
+use platform_proto::http::{CostRate, CostReport, CostRow, FromBooks, exact_amount};
+use platform_spec::{LedgerRow, OutboxBody, TenantName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeSet;
+
+const DEFAULT_WINDOW_US: u64 = 7 * 24 * 3_600 * 1_000_000;
+
+/// Grouping and period of the report.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CostQuery {
+    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run`, `month`, `day`, or the key
+    /// of a cost tag, also as `tag:KEY`. A cost tag named `month` or `day` goes before the calendar, which is then
+    /// `calendar:month` or `calendar:day`. Absent: `team`.
+    pub by: Option<String>,
+    /// Start of the period. Absent: a week before its end.
+    pub since_us: Option<u64>,
+    /// End of the period. Absent: now.
+    pub until_us: Option<u64>,
+}
+
+impl CostQuery {
+    /// Start and end of the period. A given end is exact, so that adjacent periods add up.
+    pub(crate) fn period(&self, app: &App) -> Result<(u64, u64), ApiError> {
+        let (since_us, until_us) = window(self.since_us, self.until_us)?;
+        // After the clock was set back, the time of the log is ahead of it.
+        let latest = || until_us.max(app.driver.read(State::time_us));
+        Ok((since_us, self.until_us.unwrap_or_else(latest)))
+    }
+}
+
+/// What `by` means. In the first release `month` and `day` could only be cost tags, and they still are if a run of the
+/// period has such a tag.
+pub(crate) async fn grouping(
+    app: &App,
+    by: &str,
+    period: (u64, u64),
+    tenants: Option<&BTreeSet<TenantName>>,
+) -> Result<CostBy, ApiError> {
+    if matches!(by, "month" | "day") {
+        let tag = CostBy::Tag(by.to_owned());
+        let (tagged, _) = held(app, tag.clone(), period, tenants).await?;
+        if tagged.rows().iter().any(|group| !group.key.is_empty()) {
+            return Ok(tag);
+        }
+    }
+    Ok(CostBy::in_zone(
+        by,
+        app.driver.read(|state| state.policy().time_zone.clone()),
+    ))
+}
+
+/// GET /v1/cost. Users see the costs of their own tenant, its administrators also those of the tenants below it, and
+/// platform administrators all.
+pub async fn cost(
+    Call { app, identity }: Call,
+    Query(query): Query<CostQuery>,
+) -> Result<Json<FromBooks<CostReport>>, ApiError> {
+    let (since_us, until_us) = query.period(&app)?;
+    let by = query.by.unwrap_or_else(|| "team".to_owned());
+    let tenants = identity.reads();
+    let window = (since_us, until_us);
+    let grouping = grouping(&app, &by, window, tenants.as_ref()).await?;
+    let (report, currency) = held(&app, grouping, window, tenants.as_ref()).await?;
+    let report = CostReport {
+        by: by.trim_start_matches("calendar:").to_owned(),
+        since_us,
+        until_us,
+        rows: report.rows().iter().map(row).collect(),
+        total: row(&report.total()),
+        rates: report
+            .rates()
+            .map(|(gpu_model, price_micro, total)| {
+                let CostRow {
+                    gpu_us, cost_micro, ..
+                } = row(&total);
+                CostRate {
+                    gpu_model: gpu_model.to_owned(),
+                    price_micro,
+                    gpu_us,
+                    cost_micro,
+                }
+            })
+            .collect(),
+        currency,
+        simulated: report.simulated(),
+    };
+    app.with_missing(since_us, report).await
+}
+
+/// Start and end of the period. Default: the last week.
+pub(crate) fn window(since_us: Option<u64>, until_us: Option<u64>) -> Result<(u64, u64), ApiError> {
+    let until_us = until_us.unwrap_or_else(coordinator_driver::now_us);
+    let since_us = since_us.unwrap_or_else(|| until_us.saturating_sub(DEFAULT_WINDOW_US));
+    if since_us < until_us {
+        return Ok((since_us, until_us));
+    }
+    let empty = format!("the window from {since_us} to {until_us} is empty");
+    Err(ApiError::invalid(empty).allowed("a 'since' before 'until'"))
+}
+
+/// Costs of a period up to now, and the currency of the prices. Without `tenants`: of all tenants.
+pub(crate) async fn held(
+    app: &App,
+    by: CostBy,
+    (since_us, until_us): (u64, u64),
+    tenants: Option<&BTreeSet<TenantName>>,
+) -> Result<(coordinator_tracking::CostReport, String), ApiError> {
+    let (unstored, currency) = read_state(app);
+    let reading = app
+        .tracking
+        .cost(by, since_us, until_us, unstored.through, tenants);
+    let mut report = reading.await?;
+    for row in unstored.rows(report.through(), tenants) {
+        report.add(row);
+    }
+    Ok((report, currency))
+}
+
+/// What a report needs from the replicated state: its rows and the currency.
+pub(crate) fn read_state(app: &App) -> (Unstored, String) {
+    let now_us = coordinator_driver::now_us();
+    app.driver.read(|state| {
+        (
+            Unstored::of(state, now_us.max(state.time_us())),
+            state.policy().currency.clone(),
+        )
+    })
+}
+
+/// Ledger rows that the database may not have. Read them first, and the database only up to `through`: devices that are
+/// released in between then count once, as still in use.
+pub(crate) struct Unstored {
+    /// The outbox's position.
+    pub through: u64,
+    /// Each with its place in the outbox.
+    unexported: Vec<(u64, LedgerRow)>,
+    open: Vec<LedgerRow>,
+}
+
+impl Unstored {
+    pub fn of(state: &State, now_us: u64) -> Self {
+        let unexported = state
+            .outbox()
+            .iter()
+            .filter_map(|record| match &record.body {
+                OutboxBody::Ledger(row) => Some((record.sequence, row.clone())),
+                _ => None,
+            });
+        Self {
+            through: state.outbox_sequence(),
+            unexported: unexported.collect(),
+            open: state.open_ledger_rows(now_us),
+        }
+    }
+
+    /// Those that a database lacks which has all records up to `stored`. Without `tenants`: of all tenants.
+    pub fn rows(
+        &self,
+        stored: u64,
+        tenants: Option<&BTreeSet<TenantName>>,
+    ) -> impl Iterator<Item = &LedgerRow> {
+        let unexported = self.unexported.iter();
+        unexported
+            .filter_map(move |(sequence, row)| (*sequence > stored).then_some(row))
+            .chain(&self.open)
+            .filter(move |row| tenants.is_none_or(|tenants| tenants.contains(&row.tenant)))
+    }
+}
+
+pub(crate) fn row(total: &CostTotal) -> CostRow {
+    let cost_micro = u64::try_from(total.cost_micro).unwrap_or(u64::MAX);
+    CostRow {
+        key: total.key.clone(),
+        runs: total.runs,
+        gpu_us: whole_gpu_us(total.gpu_milli_us),
+        cost_micro,
+        cost: exact_amount(cost_micro),
+    }
+}
+
+/// GPU-microseconds from thousandths of them.
+pub fn whole_gpu_us(gpu_milli_us: u128) -> u64 {
+    u64::try_from(gpu_milli_us / 1000).unwrap_or(u64::MAX)
+}

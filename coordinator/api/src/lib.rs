@@ -1,0 +1,22 @@
+//! The edge: HTTP/JSON for people and the SDK, gRPC for agents, one port for both.
+//!
+//! Handlers check the caller's rights, propose a change or read the state, and convert. They decide nothing: rules are
+//! in `coordinator_core::policy`, changes in `State::apply`.
+
+mod access;
+pub mod cluster;
+mod costs;
+pub mod routes;
+mod runs;
+pub mod server;
+mod serving;
+mod support;
+pub mod tracking;
+
+pub use cluster::members::found;
+pub use routes::reference::reference;
+pub use routes::router::{ExtraRoutes, router};
+pub use runs::convert::history::{array_from_http, run_from_http};
+pub use runs::history::read_frame;
+pub use support::adoption_report::post_weekly;
+pub use tracking::blobs::LARGEST_BLOB_BYTES;

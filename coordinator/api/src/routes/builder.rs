@@ -1,0 +1,96 @@
+//! Operations by method and path: what answers them, who may call them, and what the API's description says of them.
+
+use crate::server::App;
+use crate::server::boxed_handler::on;
+use crate::server::schema::{Described, Types};
+use axum::Router;
+use axum::handler::Handler;
+use axum::routing::MethodFilter;
+use coordinator_admission::policy::Role;
+
+/// Who may call an operation. Handlers enforce it, and a test asks each operation as every role.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Access {
+    /// Everybody of this role or above, of whatever tenant.
+    Anyone(Role),
+    /// This role or above in the tenant that the thing belongs to.
+    Tenant(Role),
+    /// Who made the thing, and administrators of its tenant.
+    Owner,
+    /// Who made the thing alone.
+    User,
+    /// The run itself, by the token that the platform gave it.
+    OwnRun,
+    /// Gateways alone.
+    Gateways,
+    /// Coordinators and agents, by their certificate.
+    Certified,
+    /// Whoever can reach the port.
+    Open,
+}
+
+/// One operation.
+pub struct Operation {
+    /// Name of the operation in generated clients. Never change it: programs call it.
+    pub id: &'static str,
+    /// Heading under which it is described.
+    pub subject: &'static str,
+    /// HTTP method, in capitals.
+    pub method: &'static str,
+    /// Path, with its parameters in braces.
+    pub path: &'static str,
+    /// Who may call it.
+    pub access: Access,
+    /// A summary in the first line, and details in the others.
+    pub text: &'static [&'static str],
+}
+
+/// Adds what a handler takes and returns to the types of a document.
+pub type Describe = fn(&mut Types<'_>);
+
+/// Operations and what serves them, without the layers that they have in common.
+#[derive(Default)]
+pub struct Routes {
+    router: Router<App>,
+    /// Each operation with what its handler takes and returns.
+    pub operations: Vec<(Operation, Describe)>,
+}
+
+impl Routes {
+    /// Adds an operation. A GET answers HEAD, too.
+    pub fn on<H, T, D>(mut self, method: MethodFilter, handler: H, operation: Operation) -> Self
+    where
+        H: Handler<T, App> + Described<D>,
+    {
+        self.router = self.router.route(operation.path, on(method, handler));
+        self.operations.push((operation, H::describe));
+        self
+    }
+
+    /// What serves them.
+    pub fn into_router(self) -> Router<App> {
+        self.router
+    }
+}
+
+/// [`Routes`] from a table: `ID = METHOD PATH, ACCESS => HANDLER;` below a comment that users read.
+macro_rules! routes {
+    ($($subject:literal: $(
+        $(#[doc = $text:literal])+
+        $id:ident = $method:ident $path:expr, $access:expr => $handler:expr;
+    )+)+) => {
+        $crate::routes::builder::Routes::default()$($(.on(
+            axum::routing::MethodFilter::$method,
+            $handler,
+            $crate::routes::builder::Operation {
+                id: stringify!($id),
+                subject: $subject,
+                method: stringify!($method),
+                path: $path,
+                access: $access,
+                text: &[$($text),+],
+            },
+        ))+)+
+    };
+}
+pub(crate) use routes;

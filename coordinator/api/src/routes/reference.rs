@@ -1,0 +1,208 @@
+//! docs/reference/http.md: the API's description, as a page for people.
+
+use super::openapi::{ABOUT, access, document};
+use super::table;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+/// The page. Each subject has its operations, their parameters, and the types that no subject before it has.
+pub fn reference() -> String {
+    let document = document(table::all());
+    let mut page = format!(
+        "# The HTTP API\n\nWritten by `platform reference --http`; a test keeps it equal to `GET /v1/openapi.json`, from \
+         which clients can be generated.\n\n{ABOUT}\n\n```sh\ncurl -H \"Authorization: Bearer $PLATFORM_TOKEN\" \
+         \"$PLATFORM_URL/v1/runs?limit=3\"\n```\n\n"
+    );
+    let subjects = document["tags"].as_array().into_iter().flatten();
+    let subjects: Vec<&str> = subjects.filter_map(|tag| tag["name"].as_str()).collect();
+    let links = subjects.iter().map(|subject| link(subject));
+    let _ = writeln!(page, "{}", links.collect::<Vec<_>>().join(" · "));
+    let schemas = &document["components"]["schemas"];
+    let mut written = BTreeSet::new();
+    page.push_str(
+        "\n## Errors\n\nEvery operation can answer with status 4xx or 5xx and this body.\n",
+    );
+    add_types(
+        &mut page,
+        schemas,
+        ["ErrorBody".to_owned()].into(),
+        &mut written,
+    );
+    for subject in subjects {
+        let _ = write!(
+            page,
+            "\n## {subject}\n\n| request | | access | body | response |\n|---|---|---|---|---|\n"
+        );
+        let mut parameters = String::new();
+        let mut used = BTreeSet::new();
+        for (operation, _) in table::all().filter(|(one, _)| one.subject == subject) {
+            let name = format!("{} {}", operation.method, operation.path);
+            let described = &document["paths"][operation.path][operation.method.to_lowercase()];
+            let body = content(&described["requestBody"]);
+            let response = content(&described["responses"]["200"]);
+            let access = access(operation.access);
+            let mut lines = operation.text.iter().map(|line| line.trim());
+            let summary = lines.next().unwrap_or_default();
+            let text = lines.fold(format!("{summary}."), |text, line| text + " " + line);
+            let _ = writeln!(
+                page,
+                "| `{name}` | {text} | {access} | {body} | {response} |"
+            );
+            add_parameters(&mut parameters, &name, described);
+            find_types(described, &mut used);
+        }
+        page.push_str(&parameters);
+        add_types(&mut page, schemas, used, &mut written);
+    }
+    page
+}
+
+/// A table of what an operation reads from its query. Parameters in paths explain themselves.
+fn add_parameters(page: &mut String, name: &str, operation: &Value) {
+    let parameters = operation["parameters"].as_array().into_iter().flatten();
+    let mut parameters = parameters.filter(|one| one["in"] == "query").peekable();
+    if parameters.peek().is_none() {
+        return;
+    }
+    let _ = write!(
+        page,
+        "\nParameters of `{name}`:\n\n| parameter | type | |\n|---|---|---|\n"
+    );
+    for one in parameters {
+        add_row(
+            page,
+            text(&one["name"]),
+            &one["schema"],
+            &(text(&one["description"]).to_owned() + &default(&one["schema"])),
+            one["required"] == true,
+        );
+    }
+}
+
+/// A table for each type that is not written yet, and for the types of its fields.
+fn add_types(
+    page: &mut String,
+    schemas: &Value,
+    mut used: BTreeSet<String>,
+    written: &mut BTreeSet<String>,
+) {
+    while let Some(name) = used.pop_first() {
+        if !written.insert(name.clone()) {
+            continue;
+        }
+        let schema = &schemas[name.as_str()];
+        let _ = write!(
+            page,
+            "\n### {name}\n\n{}\n\n| field | type | |\n|---|---|---|\n",
+            text(&schema["description"])
+        );
+        let required = schema["required"].as_array();
+        // Responses may have fields that are not known yet, and their defaults are those of older servers.
+        let is_request = schema["additionalProperties"] == false;
+        for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
+            let is_required = required.is_some_and(|names| names.iter().any(|name| name == field));
+            let mut meaning = text(&schema["description"]).to_owned();
+            if is_request {
+                meaning += &default(schema);
+            }
+            add_row(page, field, schema, &meaning, is_required);
+        }
+        find_types(schema, &mut used);
+    }
+}
+
+fn add_row(page: &mut String, name: &str, schema: &Value, meaning: &str, is_required: bool) {
+    let mut kind = kind(schema);
+    if !is_required {
+        kind.push_str(", optional");
+    }
+    let limits = match (&schema["minimum"], &schema["maximum"]) {
+        (least, Value::Number(most)) => format!(" From {least} to {most}."),
+        _ => String::new(),
+    };
+    let _ = writeln!(page, "| `{name}` | {kind} | {meaning}{limits} |");
+}
+
+/// What holds if a client leaves a field out.
+fn default(schema: &Value) -> String {
+    match &schema["default"] {
+        Value::Number(number) => format!(" Default: {number}."),
+        Value::String(text) => format!(" Default: `{text}`."),
+        _ => String::new(),
+    }
+}
+
+/// The names of all types to which a part of the document refers.
+fn find_types(part: &Value, found: &mut BTreeSet<String>) {
+    match part {
+        Value::Object(fields) => {
+            for (key, value) in fields {
+                match value
+                    .as_str()
+                    .and_then(|text| text.strip_prefix("#/components/schemas/"))
+                {
+                    Some(name) if key == "$ref" => {
+                        found.insert(name.to_owned());
+                    }
+                    _ => find_types(value, found),
+                }
+            }
+        }
+        Value::Array(values) => values.iter().for_each(|value| find_types(value, found)),
+        _ => {}
+    }
+}
+
+/// The type in a body or a response.
+fn content(part: &Value) -> String {
+    let mut media = part["content"].as_object().into_iter().flatten();
+    media
+        .next()
+        .map_or_else(String::new, |(media, content)| match media.as_str() {
+            "application/json" => kind(&content["schema"]),
+            "application/x-ndjson" => format!("lines of {}", kind(&content["schema"])),
+            "text/plain" => "text".to_owned(),
+            _ => "bytes".to_owned(),
+        })
+}
+
+/// The type of a value, in words.
+fn kind(schema: &Value) -> String {
+    if let Some(reference) = schema["$ref"].as_str() {
+        return link(reference.rsplit('/').next().unwrap_or_default());
+    }
+    if let Some(several) = schema["anyOf"].as_array() {
+        let kinds = several.iter().filter(|one| one["type"] != "null");
+        return kinds.map(kind).collect::<Vec<_>>().join(" or ");
+    }
+    if let Some(values) = schema["enum"].as_array() {
+        let values = values.iter().filter_map(Value::as_str);
+        return values
+            .map(|value| format!("`{value}`"))
+            .collect::<Vec<_>>()
+            .join(", ");
+    }
+    let name = match &schema["type"] {
+        Value::Array(kinds) => text(&kinds[0]),
+        kind => text(kind),
+    };
+    match name {
+        "array" => format!("list of {}", kind(&schema["items"])),
+        "object" if !schema["additionalProperties"].is_null() => {
+            format!("map to {}", kind(&schema["additionalProperties"]))
+        }
+        "" | "object" => "any JSON".to_owned(),
+        other => other.to_owned(),
+    }
+}
+
+/// A link to a heading of this page, by the rule of GitHub and GitLab.
+fn link(heading: &str) -> String {
+    let anchor = heading.to_lowercase().replace(' ', "-").replace(',', "");
+    format!("[{heading}](#{anchor})")
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

@@ -1,0 +1,499 @@
+//! Every operation of the API. Users read the comments here in the API's description and in docs/reference/http.md:
+//! the first line is the summary.
+
+use super::builder::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User};
+use super::builder::{Describe, Operation, Routes, routes};
+use super::health::{health, prometheus};
+use super::openapi::document;
+use crate::access::{audit, invitations, logins, offboarding, secrets, sessions, sso, tokens};
+use crate::cluster::{members, nodes, notifications, settings, storage};
+use crate::costs::{budgets, finance, report, waste};
+use crate::runs::{
+    arrays, decisions, exec, handlers as runs, history, logs, outputs, pipelines, queue, schedules,
+    search, watch,
+};
+use crate::server::paths::CLUSTER;
+use crate::server::schema::{Answer, Types};
+use crate::serving::{deployments, gateways};
+use crate::support::{adoption, adoption_report, buddies, calendar, friction, help, people};
+use crate::tracking::{blobs, handlers as tracking, visibility};
+use axum::http::header;
+use axum::response::IntoResponse;
+use coordinator_admission::policy::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
+use platform_proto::http::SIGN_ON_CALLBACK;
+use serde_json::json;
+use std::sync::LazyLock;
+
+/// Operations of users, with a bearer token.
+pub fn with_token() -> Routes {
+    routes! {
+        "Runs":
+        /// List runs, newest first
+        list_runs = GET "/v1/runs", Anyone(Viewer) => runs::list;
+        /// Filter, sort and count all runs, submitted or tracked elsewhere
+        search_runs = POST "/v1/search/runs", Anyone(Viewer) => search::find;
+        /// Count the waiting runs, and explain why the oldest wait
+        show_queue = GET "/v1/queue", Anyone(Viewer) => queue::show;
+        /// Submit a run, an array or a sweep
+        /// With `dry_run` it returns the plan: price, position in the queue and warnings.
+        submit_run = POST "/v1/runs", Anyone(Member) => runs::submit;
+        /// Show a run
+        show_run = GET "/v1/runs/{run}", Tenant(Viewer) => runs::show;
+        /// Explain why a run waits, runs or has ended
+        explain_run = GET "/v1/runs/{run}/explain", Tenant(Viewer) => runs::explain;
+        /// Follow the state of a run
+        /// The response has a line for each change, and ends when the run has ended.
+        watch_run = GET "/v1/runs/{run}/watch", Tenant(Viewer) => watch::watch;
+        /// Read the log of a run
+        read_log = GET "/v1/runs/{run}/logs", Tenant(Viewer) => logs::logs;
+        /// Cancel a run
+        cancel_run = POST "/v1/runs/{run}/cancel", Owner => runs::cancel;
+        /// Justify the idle GPUs of a run, so that it is not stopped
+        justify_run = POST "/v1/runs/{run}/justify", Owner => runs::justify;
+        /// Upload the outputs that exceeded the limit and are still on their nodes
+        /// They become artifacts. Repeat the request until `uploading` is empty.
+        upload_outputs = POST "/v1/runs/{run}/outputs", Owner => outputs::upload;
+        /// Show an array
+        show_array = GET "/v1/arrays/{array}", Tenant(Viewer) => arrays::show;
+        /// Follow the state of an array
+        /// The response has a line for each change, and ends when all runs have ended.
+        watch_array = GET "/v1/arrays/{array}/watch", Tenant(Viewer) => arrays::watch;
+        /// Cancel all runs of an array
+        cancel_array = POST "/v1/arrays/{array}/cancel", Owner => arrays::cancel;
+
+        "Tracking and models":
+        /// List tracked runs, newest first
+        list_tracked_runs = GET "/v1/tracking", Anyone(Viewer) => tracking::list;
+        /// Show what a run has recorded: parameters, metrics, files and models
+        show_tracked_run = GET "/v1/tracking/{run}", Tenant(Viewer) => tracking::show;
+        /// Read the values of a metric
+        read_metric = GET "/v1/tracking/{run}/metrics", Tenant(Viewer) => tracking::series;
+        /// Store records of a run
+        /// The SDK writes them: one JSON object on each line, as docs/reference/journal.md describes. Records that are
+        /// stored already are skipped.
+        append_journal = POST "/v1/tracking/{run}/journal", Owner => tracking::append;
+        /// Share a run with its tenant, or make it private
+        /// Applies to runs tracked outside the platform, with their nested runs.
+        set_run_visibility = PUT "/v1/tracking/{run}/visibility", Owner => visibility::set;
+        /// List registered models
+        list_models = GET "/v1/models", Anyone(Viewer) => tracking::models;
+        /// Show a registered model with its versions
+        show_model = GET "/v1/models/{model}", Anyone(Viewer) => tracking::model;
+
+        "Pipelines and schedules":
+        /// List runs of pipelines, newest first
+        list_pipelines = GET "/v1/pipelines", Anyone(Viewer) => pipelines::list;
+        /// Show a run of a pipeline with its steps
+        show_pipeline = GET "/v1/pipelines/{run}", Tenant(Viewer) => pipelines::show;
+        /// List the cache candidates for a step
+        list_cache_candidates = GET "/v1/pipelines/{run}/cache", Tenant(Viewer) => pipelines::cache_candidates;
+        /// Get the run of a step
+        /// It is a run of the tenant with the same key that has succeeded or is under way, or else a new one. Steps that
+        /// no other pipeline waits for are cancelled when the pipeline's run ends.
+        submit_step = POST "/v1/pipelines/{run}/steps", OwnRun => pipelines::submit_step;
+        /// Wait for the end of steps
+        /// The response waits up to 10 seconds for the first of them.
+        wait_for_steps = GET "/v1/pipelines/{run}/ended", Tenant(Viewer) => pipelines::ended;
+        /// Record what became of a model that the pipeline deployed
+        decide_model = POST "/v1/pipelines/{run}/decisions", OwnRun => pipelines::decide;
+        /// Show the data and code that made a version of a model
+        show_lineage = GET "/v1/models/{model}/lineage", Tenant(Viewer) => pipelines::lineage;
+        /// List schedules
+        list_schedules = GET "/v1/schedules", Anyone(Viewer) => schedules::list;
+        /// Show a schedule
+        show_schedule = GET "/v1/schedules/{schedule}", Tenant(Viewer) => schedules::show;
+        /// Create a schedule, or replace its run and triggers
+        /// The caller becomes its owner, and a pause ends.
+        set_schedule = PUT "/v1/schedules/{schedule}", Owner => schedules::set;
+        /// Pause, resume, start or take over a schedule
+        /// Only administrators of the tenant can take one over.
+        change_schedule = POST "/v1/schedules/{schedule}/{action}", Owner => schedules::change;
+        /// Remove a schedule
+        remove_schedule = DELETE "/v1/schedules/{schedule}", Owner => schedules::remove;
+        /// List alerts: models in production that drift or have lost accuracy, and schedules that have paused themselves
+        list_alerts = GET "/v1/alerts", Anyone(Viewer) => schedules::alerts;
+
+        "Notifications":
+        /// List the caller's channels
+        /// Platform administrators also get those of the platform team.
+        list_channels = GET "/v1/notifications/channels", Anyone(Viewer) => notifications::list;
+        /// Show a channel
+        show_channel = GET "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::show;
+        /// Create or replace a channel
+        set_channel = PUT "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::set;
+        /// Remove a channel, with what it has not delivered
+        remove_channel = DELETE "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::remove;
+        /// Send a test message
+        /// It does not wait in the channel's queue, and is tried once.
+        test_channel = POST "/v1/notifications/channels/{channel}/test", Anyone(Viewer) => notifications::test;
+        /// Show the mail server and the allowed inner networks
+        show_notification_settings = GET "/v1/notifications/settings", Anyone(PlatformAdmin)
+            => notifications::settings;
+        /// Set the mail server
+        set_mail_server = PUT "/v1/notifications/mail-server", Anyone(PlatformAdmin)
+            => notifications::set_mail_server;
+        /// Remove the mail server
+        remove_mail_server = DELETE "/v1/notifications/mail-server", Anyone(PlatformAdmin)
+            => notifications::remove_mail_server;
+        /// Let webhooks reach an inner network, or forbid it again
+        allow_network = POST "/v1/notifications/networks", Anyone(PlatformAdmin) => notifications::allow_network;
+
+        "Deployments":
+        /// List deployments
+        list_deployments = GET "/v1/deployments", Anyone(Viewer) => deployments::list;
+        /// Deploy a version of a registered model
+        deploy_model = POST "/v1/deployments", Owner => deployments::deploy;
+        /// Show the deployment of a model
+        show_deployment = GET "/v1/deployments/{model}", Tenant(Viewer) => deployments::show;
+        /// Follow the deployment of a model
+        /// The response has a line for each change. It does not end by itself.
+        watch_deployment = GET "/v1/deployments/{model}/watch", Tenant(Viewer) => deployments::watch;
+        /// Show how many requests a model has served, minute by minute
+        show_traffic = GET "/v1/deployments/{model}/traffic", Tenant(Viewer) => deployments::traffic;
+        /// Scale, pause, resume, roll back or stop a deployment, or send copies of its requests to a version
+        change_deployment = POST "/v1/deployments/{model}/{change}", Owner => deployments::change;
+        /// List approvals of releases
+        list_approvals = GET "/v1/approvals", Anyone(Viewer) => deployments::approvals;
+        /// Approve or deny a release
+        /// The user who requested the release cannot approve it.
+        decide_approval = POST "/v1/approvals/{model}/{version}", Tenant(TenantAdmin) => deployments::consent;
+
+        "Costs and use":
+        /// Report costs
+        /// The report covers the tenant of the caller. Administrators also see the tenants below theirs.
+        report_cost = GET "/v1/cost", Anyone(Viewer) => report::cost;
+        /// Split costs into useful time and kinds of waste
+        report_waste = GET "/v1/cost/waste", Anyone(Viewer) => waste::waste;
+        /// Download the costs of a month as a FOCUS 1.2 file
+        /// It covers the same tenants as the cost report. Only platform administrators get the rows of idle GPUs.
+        export_cost = GET "/v1/cost/export", Anyone(Viewer) => finance::export;
+        /// Report the costs of a month by cost centre
+        /// It covers the same tenants as the cost report. Only platform administrators see the shared cost.
+        report_chargeback = GET "/v1/cost/chargeback", Anyone(Viewer) => finance::chargeback;
+        /// List prices and discounts over time
+        list_prices = GET "/v1/prices", Anyone(Viewer) => finance::prices;
+        /// Show the time zone of costs, budgets and prices
+        show_time_zone = GET "/v1/time-zone", Anyone(Viewer) => finance::time_zone;
+        /// Report how much GPU time is used by runs, and how much by other processes
+        report_adoption = GET "/v1/adoption", Anyone(PlatformAdmin) => adoption::adoption;
+        /// Report the five figures of adoption for a week or a quarter
+        /// Only platform administrators get names of people, and the report of a quarter.
+        report_adoption_figures = GET "/v1/adoption/report", Anyone(Viewer) => adoption_report::report;
+        /// List the manual entries of the adoption report
+        list_adoption_notes = GET "/v1/adoption/notes", Anyone(PlatformAdmin) => people::notes;
+        /// Note deployments, experiments or requests for help that the platform cannot see
+        add_adoption_note = POST "/v1/adoption/notes", Anyone(PlatformAdmin) => people::add_note;
+        /// Remove a manual entry of the adoption report
+        remove_adoption_note = DELETE "/v1/adoption/notes/{note}", Anyone(PlatformAdmin) => people::remove_note;
+        /// List the engineers, imported or signed on
+        list_people = GET "/v1/people", Anyone(PlatformAdmin) => people::list;
+        /// Add engineers to the directory, or update them
+        /// The first import counts for past weeks too. Later ones take effect from now on.
+        import_people = POST "/v1/people", Anyone(PlatformAdmin) => people::import;
+        /// Show what the reports know about a person
+        show_person = GET "/v1/people/{user}", Anyone(PlatformAdmin) => people::show;
+        /// Stop counting a person as an engineer
+        remove_person = DELETE "/v1/people/{user}", Anyone(PlatformAdmin) => people::remove;
+        /// Show what the reports know about the caller
+        show_own_record = GET "/v1/whoami/record", Anyone(Viewer) => people::show_own;
+        /// List budgets
+        list_budgets = GET "/v1/budgets", Anyone(Viewer) => budgets::list;
+        /// Create or replace a budget
+        set_budget = PUT "/v1/budgets/{budget}", Anyone(PlatformAdmin) => budgets::set;
+        /// Remove a budget
+        remove_budget = DELETE "/v1/budgets/{budget}", Anyone(PlatformAdmin) => budgets::remove;
+
+        "Nodes":
+        /// List nodes
+        list_nodes = GET "/v1/nodes", Anyone(Viewer) => nodes::list;
+        /// Show a node with its devices
+        show_node = GET "/v1/nodes/{node}", Anyone(Viewer) => nodes::show;
+        /// Keep new runs away from a node
+        cordon_node = POST "/v1/nodes/{node}/cordon", Anyone(PlatformAdmin) => nodes::cordon;
+        /// Allow new runs on a node again
+        uncordon_node = POST "/v1/nodes/{node}/uncordon", Anyone(PlatformAdmin) => nodes::uncordon;
+        /// Keep new runs away from a node, and stop the others after a deadline
+        drain_node = POST "/v1/nodes/{node}/drain", Anyone(PlatformAdmin) => nodes::drain;
+        /// Take a device of a node out of use
+        quarantine_device = POST "/v1/nodes/{node}/quarantine", Anyone(PlatformAdmin) => nodes::quarantine;
+        /// Use a quarantined device again
+        release_device = POST "/v1/nodes/{node}/release", Anyone(PlatformAdmin) => nodes::release;
+        /// Give up a lost node, so that its runs can start elsewhere
+        /// Do this only if the node is certainly off: it may still execute the runs.
+        give_up_node = POST "/v1/nodes/{node}/give-up", Anyone(PlatformAdmin) => nodes::give_up;
+
+        "Tenants, quotas and policy":
+        /// List tenants
+        list_tenants = GET "/v1/tenants", Anyone(Viewer) => settings::tenants;
+        /// Create a tenant
+        create_tenant = POST "/v1/tenants", Anyone(PlatformAdmin) => settings::create_tenant;
+        /// Change a tenant
+        change_tenant = PUT "/v1/tenants/{tenant}", Anyone(PlatformAdmin) => settings::set_tenant;
+        /// Lift a restriction of containers for the runs of a tenant
+        allow_exception = PUT "/v1/tenants/{tenant}/exceptions/{exception}", Anyone(PlatformAdmin) => settings::allow;
+        /// Apply a restriction of containers again
+        remove_exception = DELETE "/v1/tenants/{tenant}/exceptions/{exception}", Anyone(PlatformAdmin)
+            => settings::disallow;
+        /// List the secrets of a tenant, without their values
+        list_secrets = GET "/v1/tenants/{tenant}/secrets", Tenant(Member) => secrets::list;
+        /// Create or replace a secret
+        set_secret = PUT "/v1/tenants/{tenant}/secrets/{secret}", Tenant(Member) => secrets::set;
+        /// Remove a secret
+        remove_secret = DELETE "/v1/tenants/{tenant}/secrets/{secret}", Tenant(Member) => secrets::remove;
+        /// List quotas with their current use
+        list_quotas = GET "/v1/quotas", Anyone(Viewer) => settings::quotas;
+        /// Set or remove a quota
+        set_quota = PUT "/v1/quotas", Anyone(PlatformAdmin) => settings::set_quota;
+        /// List pools
+        list_pools = GET "/v1/pools", Anyone(Viewer) => settings::pools;
+        /// Create or change a pool
+        set_pool = PUT "/v1/pools/{pool}", Anyone(PlatformAdmin) => settings::set_pool;
+        /// Show the policy
+        show_policy = GET "/v1/policy", Anyone(Viewer) => settings::policy;
+        /// Replace the policy
+        set_policy = PUT "/v1/policy", Anyone(PlatformAdmin) => settings::set_policy;
+        /// Set the sign-on provider and the mapping of its groups, or turn sign-on off
+        /// The mapping applies at once to everybody who has signed on.
+        set_sign_on = PUT "/v1/policy/sign-on", Anyone(PlatformAdmin) => sso::set;
+        /// Try a policy on past submissions
+        test_policy = POST "/v1/policy/test", Anyone(PlatformAdmin) => settings::test_policy;
+
+        "Users and audit":
+        /// Show the user of the token
+        show_caller = GET "/v1/whoami", Anyone(Viewer) => tokens::whoami;
+        /// Log in: note in the audit log that the user has come, and show them
+        log_in = POST "/v1/login", Anyone(Viewer) => invitations::login;
+        /// Create a code that begins a session of the console in a browser
+        create_session_code = POST "/v1/session/codes", Anyone(Viewer) => sessions::create_code;
+        /// Invite people to a tenant
+        /// Each newcomer gets an access token of their own, with the role `member`.
+        create_invitation = POST "/v1/invitations", Anyone(TenantAdmin) => invitations::create;
+        /// List access tokens
+        /// Users see their own tokens, tenant administrators those of their tenants, platform administrators all.
+        list_tokens = GET "/v1/tokens", Anyone(Viewer) => tokens::tokens;
+        /// Create an access token
+        /// It has at most the caller's rights. It ends with the caller's access, unless they are a platform administrator.
+        create_token = POST "/v1/tokens", Tenant(Viewer) => tokens::create_token;
+        /// Show an access token, and the tokens that would be revoked with it
+        show_token = GET "/v1/tokens/{token}", Owner => tokens::show_token;
+        /// Renew an access token
+        /// Only platform administrators can extend their own access.
+        renew_token = POST "/v1/tokens/{token}/renew", Owner => tokens::renew_token;
+        /// Revoke an access token
+        revoke_token = DELETE "/v1/tokens/{token}", Owner => tokens::revoke_token;
+        /// End all access of a person
+        /// Revokes their tokens, sessions and invitations, pauses their schedules and removes their notification channels.
+        revoke_access = DELETE "/v1/people/{user}/access", Tenant(TenantAdmin) => offboarding::revoke;
+        /// List the people who have signed on through the provider
+        list_accounts = GET "/v1/accounts", Anyone(PlatformAdmin) => sso::accounts;
+        /// Assign a user name to a person of the provider
+        link_account = POST "/v1/accounts/link", Anyone(PlatformAdmin) => sso::link;
+        /// End the tokens of a person who has signed on
+        revoke_account = POST "/v1/accounts/revoke", Anyone(PlatformAdmin) => sso::revoke;
+        /// Read the audit log
+        /// Platform administrators see all entries, others their own.
+        read_audit_log = GET "/v1/audit", Anyone(Viewer) => audit::page;
+
+        "Support":
+        /// Ask the platform team for help
+        /// The request keeps a copy of the run's explanation and of the end of its log. The caller must be allowed to see
+        /// the run.
+        ask_for_help = POST "/v1/help", Anyone(Viewer) => help::ask;
+        /// List open requests for help
+        /// Platform administrators see all requests, others their own.
+        list_help_requests = GET "/v1/help", Anyone(Viewer) => help::list;
+        /// Show a request for help
+        show_help_request = GET "/v1/help/{request}", User => help::show;
+        /// Close a request for help
+        close_help_request = POST "/v1/help/{request}/close", User => help::close;
+        /// List buddies and volunteers
+        /// Platform administrators see all, others only what concerns themselves.
+        list_buddies = GET "/v1/buddies", Anyone(Viewer) => buddies::list;
+        /// Give a user a buddy
+        set_buddy = PUT "/v1/buddies/{user}", Anyone(PlatformAdmin) => buddies::set;
+        /// Make a user a volunteer, who is given newcomers as their buddy
+        add_volunteer = PUT "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::volunteer;
+        /// Make a user stop being a volunteer and a buddy
+        remove_volunteer = DELETE "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::withdraw;
+        /// List the events of the platform team's calendar
+        list_calendar = GET "/v1/calendar", Anyone(Viewer) => calendar::list;
+        /// Add an event to the calendar
+        /// Its `start` may also be `now`.
+        add_calendar_event = POST "/v1/calendar", Anyone(PlatformAdmin) => calendar::add;
+        /// Remove an event from the calendar
+        /// The response lists the events that are left.
+        remove_calendar_event = DELETE "/v1/calendar/{event}", Anyone(PlatformAdmin) => calendar::remove;
+        /// Get the event to announce to the caller
+        /// For a week after a response with an event, the responses for that place have none.
+        take_calendar_notice = POST "/v1/calendar/notice", Anyone(Viewer) => calendar::notice;
+        /// Report what got in people's way, by cause
+        report_friction = GET "/v1/friction", Anyone(PlatformAdmin) => friction::report;
+        /// Count events of friction of the caller
+        /// The command line sends them. While counting is off they are dropped.
+        add_friction = POST "/v1/friction", Anyone(Viewer) => friction::add;
+        /// Switch the counting of friction on or off
+        switch_friction = PUT "/v1/friction/counting", Anyone(PlatformAdmin) => friction::switch;
+
+        "Scheduler":
+        /// List the newest decisions of the scheduler
+        list_decisions = GET "/v1/decisions", Anyone(Viewer) => decisions::list;
+        /// List the decisions about a run
+        list_decisions_of_run = GET "/v1/runs/{run}/decisions", Tenant(Viewer) => decisions::of_run;
+        /// Make a decision again from the same state, to check it
+        replay_decision = GET "/v1/decisions/{decision}/replay", Anyone(PlatformAdmin) => decisions::replay;
+        /// List the runs of a period, for a simulation
+        list_history = GET "/v1/history", Anyone(PlatformAdmin) => history::page;
+        /// Download the state at the start of a period, for a simulation
+        /// `platform simulate` reads it. Its format differs between versions.
+        read_history_frame = GET "/v1/history/frame", Anyone(PlatformAdmin) => history::frame;
+
+        "Cluster":
+        /// Show the coordinators
+        show_cluster = GET CLUSTER, Anyone(Viewer) => members::show;
+        /// Create a join token for a coordinator or an agent
+        create_join_token = POST "/v1/cluster/tokens", Anyone(PlatformAdmin) => members::create_token;
+        /// Make another coordinator the leader
+        set_leader = POST "/v1/cluster/leader", Anyone(PlatformAdmin) => members::set_leader;
+        /// Download a backup of the replicated state
+        /// `platform cluster restore` reads it.
+        read_snapshot = GET "/v1/cluster/snapshot", Anyone(PlatformAdmin) => members::snapshot;
+        /// Download a consistent dump of the database
+        /// `platform cluster backup create` saves it after the snapshot.
+        read_database = GET "/v1/cluster/database", Anyone(PlatformAdmin) => storage::database;
+        /// List all stored files, for a backup
+        list_stored_files = GET "/v1/cluster/files", Anyone(PlatformAdmin) => storage::files;
+        /// Remove a coordinator from the cluster
+        /// The response is 409 if it has, or may have, the last copy of a file.
+        remove_coordinator = DELETE "/v1/cluster/coordinators/{coordinator}", Anyone(PlatformAdmin) => members::remove;
+        /// Revoke the certificate of a node's agent
+        revoke_agent = DELETE "/v1/cluster/agents/{node}", Anyone(PlatformAdmin) => members::revoke;
+
+        "Gateways":
+        /// Read where the requests to models go
+        /// With `after`, the response waits up to 20 seconds for a newer table.
+        read_routes = GET crate::server::paths::ROUTES, Gateways => gateways::routes;
+        /// Ask how a replica ended that broke a connection
+        /// The response waits up to 2 seconds for the end.
+        show_replica_end = GET "/v1/routes/replicas/{replica}", Gateways => gateways::replica_end;
+        /// Report served requests
+        report_traffic = POST crate::server::paths::TRAFFIC, Gateways => gateways::traffic;
+        /// Get a certificate with which nodes let the gateway reach replicas
+        certify_gateway = POST "/v1/routes/certificate", Gateways => members::certify_gateway;
+    }
+}
+
+/// Blobs are streamed, with a limit of their own.
+pub fn of_blobs() -> Routes {
+    routes! {
+        "Files":
+        /// Download a blob
+        /// A tenant can read the blobs that it has uploaded, and those of runs and models that it may see. HEAD tells
+        /// whether there is one, and its size.
+        read_blob = GET "/v1/blobs/{sha256}", Tenant(Viewer) => blobs::get;
+        /// Upload a blob: a packed project folder, a file of a run or of a model
+        /// At most 64 GiB. Uploading it again is harmless.
+        write_blob = PUT "/v1/blobs/{sha256}", Anyone(Member) => blobs::put;
+    }
+}
+
+/// Visitors may be silent for hours.
+pub fn of_visits() -> Routes {
+    routes! {
+        "Runs":
+        /// Execute a program in a live run, or reach one of its ports
+        /// `platform exec` uses it. Request and response are streams of protocol buffers at the same time.
+        enter_run = POST "/v1/runs/{run}/enter", Owner => exec::enter;
+    }
+}
+
+/// Operations of this very process, whoever leads.
+pub fn of_process() -> Routes {
+    routes! {
+        "Monitoring":
+        /// Read the metrics of the coordinator, in the format of Prometheus
+        read_metrics = GET "/metrics", Anyone(Viewer) => prometheus;
+        /// Read this description of the API
+        read_openapi = GET "/v1/openapi.json", Anyone(Viewer) => show_document;
+    }
+}
+
+/// Whether the process answers at all.
+pub fn of_health() -> Routes {
+    routes! {
+        "Monitoring":
+        /// Check that the coordinator answers
+        check_health = GET "/healthz", Open => health;
+    }
+}
+
+/// Operations of coordinators and agents, by a certificate or a join token, and of newcomers, by an invitation.
+pub fn with_certificate() -> Routes {
+    routes! {
+        "Users and audit":
+        /// Accept an invitation, and get an access token
+        accept_invitation = POST "/v1/invitations/accept", Open => invitations::accept;
+        /// Begin a session of the console, by a token or a code
+        /// The response sets a cookie that is then as good as the token. Requests other than GET need the header
+        /// `X-Platform-Console`, too.
+        begin_session = POST "/v1/session", Open => sessions::begin;
+        /// End the session of the console
+        end_session = DELETE "/v1/session", Open => sessions::end;
+        /// Ask whether people can sign on through a provider
+        show_sign_on = GET "/v1/sign-on", Open => logins::offer;
+        /// Send a browser to the provider, to begin a session of the console
+        start_sign_on = GET logins::START, Open => logins::start;
+        /// Receive a browser that comes back from the provider
+        return_from_sign_on = GET SIGN_ON_CALLBACK, Open => logins::callback;
+        /// Begin the login of a program, by a browser or a device code
+        /// With `port`, the browser comes to `http://127.0.0.1:PORT/sign-on` when the person has logged in.
+        begin_login = POST "/v1/sign-on/logins", Open => logins::begin;
+        /// Complete the login of a program, and get an access token
+        complete_login = POST "/v1/sign-on/tokens", Open => logins::complete;
+
+        "Cluster":
+        /// Read the certificate of the cluster's certificate authority
+        show_authority = GET "/v1/authority", Open => members::authority;
+        /// Join the cluster with a join token
+        join_cluster = POST "/v1/join", Open => members::join;
+        /// Renew a certificate
+        renew_certificate = POST "/v1/certificates", Certified => members::renew;
+        /// Announce the address and version of a coordinator that has started
+        announce_coordinator = PUT "/v1/cluster/self", Certified => members::announce;
+    }
+}
+
+/// Every operation, with what its handler takes and returns.
+pub fn all() -> impl Iterator<Item = (Operation, Describe)> {
+    let groups = [
+        with_token(),
+        of_visits(),
+        of_blobs(),
+        of_process(),
+        of_health(),
+        with_certificate(),
+    ];
+    groups.into_iter().flat_map(|routes| routes.operations)
+}
+
+/// Answers with the description, as JSON.
+async fn show_document() -> Document {
+    Document
+}
+
+/// The description as a response.
+struct Document;
+
+impl IntoResponse for Document {
+    fn into_response(self) -> axum::response::Response {
+        static TEXT: LazyLock<String> = LazyLock::new(|| document(all()).to_string());
+        let media = [(header::CONTENT_TYPE, "application/json")];
+        (media, TEXT.as_str()).into_response()
+    }
+}
+
+impl Answer for Document {
+    fn describe(types: &mut Types<'_>) {
+        let content = json!({"application/json": {"schema": {"type": "object"}}});
+        types.respond("200", "An OpenAPI document.", content);
+    }
+}

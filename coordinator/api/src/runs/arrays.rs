@@ -1,0 +1,140 @@
+//! Arrays: show, watch, cancel. They are submitted and listed with the runs.
+
+use super::convert::array;
+use crate::server::params::array_id;
+use crate::server::streaming::{JsonLines, Lines};
+use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
+use crate::tracking::pending_uploads;
+use axum::Json;
+use axum::extract::Path;
+use coordinator_admission::policy::Role;
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::arrays::Array;
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::State as Replicated;
+use platform_proto::http::{ArrayView, CancelRequest};
+use platform_spec::ArrayId;
+use std::time::Duration;
+
+/// Shortest time between two lines of a watch: thousands of elements may change within a second.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// Lines waiting for a slow reader.
+const LINES_IN_FLIGHT: usize = 4;
+
+/// The array, if it exists and the caller may see it. The error for another tenant's array is the same as for one that
+/// does not exist.
+pub fn visible<'a>(
+    state: &'a Replicated,
+    identity: &Identity,
+    id: ArrayId,
+) -> Result<&'a Array, ApiError> {
+    state
+        .arrays()
+        .get(&id)
+        .filter(|array| identity.may_see(&array.tenant))
+        .ok_or_else(|| {
+            Refusal::new(RefusalKind::NotFound, format!("{id} does not exist"))
+                .hint("see the arrays with: platform runs list")
+                .into()
+        })
+}
+
+/// GET /v1/arrays/{array}.
+pub async fn show(
+    Call { app, identity }: Call,
+    Path(array): Path<String>,
+) -> Result<Json<ArrayView>, ApiError> {
+    view(&app, &identity, array_id(&array)?).map(Json)
+}
+
+fn view(app: &App, identity: &Identity, id: ArrayId) -> Result<ArrayView, ApiError> {
+    app.driver.read(|state| {
+        let array = visible(state, identity, id)?;
+        let now_us = coordinator_driver::now_us();
+        Ok(array::array_view(state, identity, array, now_us))
+    })
+}
+
+/// GET /v1/arrays/{array}/watch.
+pub async fn watch(
+    Call { app, identity }: Call,
+    Path(array): Path<String>,
+) -> Result<JsonLines<ArrayView>, ApiError> {
+    let id = array_id(&array)?;
+    view(&app, &identity, id)?;
+    Ok(JsonLines::new(LINES_IN_FLIGHT, move |lines| async move {
+        follow(&app, &identity, id, &lines).await
+    }))
+}
+
+async fn follow(
+    app: &App,
+    identity: &Identity,
+    id: ArrayId,
+    lines: &Lines<ArrayView>,
+) -> Result<(), ApiError> {
+    let mut applied = app.driver.watch();
+    let mut last: Option<ArrayView> = None;
+    loop {
+        applied.borrow_and_update();
+        let mut line = view(app, identity, id)?;
+        let ended = line.ended_us.is_some();
+        if ended {
+            let runs = |state: &Replicated| {
+                let array = state.arrays().get(&id).into_iter();
+                let runs = array.flat_map(|array| state.elements(array));
+                runs.map(|run| run.id).collect()
+            };
+            tokio::select! {
+                sent = pending_uploads::all_sent(app, runs) => sent?,
+                () = lines.closed() => return Ok(()),
+            }
+            line = view(app, identity, id)?;
+        }
+        if ended || last.as_ref().is_none_or(|last| differs(last, &line)) {
+            if !lines.send_json(&line).await? || ended {
+                return Ok(());
+            }
+            last = Some(line);
+        }
+        tokio::select! {
+            () = tokio::time::sleep(INTERVAL) => {}
+            () = lines.closed() => return Ok(()),
+        }
+        tokio::select! {
+            changed = applied.changed() => {
+                changed.map_err(|_| ApiError::unavailable("the coordinator is stopping"))?;
+            }
+            () = lines.closed() => return Ok(()),
+        }
+    }
+}
+
+/// Whether two views differ in more than the cost, which grows all the time.
+fn differs(last: &ArrayView, line: &ArrayView) -> bool {
+    (last.held, last.queued, last.alive) != (line.held, line.queued, line.alive)
+        || (last.succeeded, last.failed, last.cancelled)
+            != (line.succeeded, line.failed, line.cancelled)
+}
+
+/// POST /v1/arrays/{array}/cancel.
+pub async fn cancel(
+    Call { app, identity }: Call,
+    Path(array): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<CancelRequest>,
+) -> Result<Json<ArrayView>, ApiError> {
+    identity.require(Role::Member)?;
+    let id = array_id(&array)?;
+    app.driver.read(|state| {
+        let array = visible(state, &identity, id)?;
+        identity.require_own(state, &array.into())
+    })?;
+    let command = Command::CancelArray(commands::CancelArray {
+        array: id,
+        reason: request.reason,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    tracing::info!(array = %id, user = %identity.user, "cancelled");
+    view(&app, &identity, id).map(Json)
+}

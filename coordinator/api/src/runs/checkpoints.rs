@@ -1,0 +1,133 @@
+//! Gives an attempt its checkpoint once the earlier attempts have uploaded theirs, and validates `resume_from`.
+
+use crate::server::{ApiError, App};
+use crate::tracking::pending_uploads;
+use coordinator_core::runs::Run;
+use coordinator_core::state::State;
+use platform_proto::agent::GetRestorePlanResponse;
+use platform_spec::{Epoch, MemberKey, NodeName, TenantName};
+use tonic::Status;
+
+/// An attempt holds its GPUs while it waits, so an upload that never ends must not block it forever.
+const MAX_UPLOAD_WAIT_US: u64 = 3_600 * 1_000_000;
+
+/// A member's request for its checkpoint.
+pub struct Restore {
+    /// The member's node.
+    pub node: NodeName,
+    key: MemberKey,
+    placed_us: u64,
+    /// The run to resume from, or its name if it is not one of the tenant's.
+    source: Result<Option<String>, String>,
+    uploading_node: Option<NodeName>,
+}
+
+impl Restore {
+    /// `None` if the epoch is stale.
+    pub fn of(app: &App, key: MemberKey, epoch: Epoch) -> Option<Self> {
+        app.driver.read(|state| {
+            let run = state
+                .runs()
+                .get(&key.run)
+                .filter(|_| state.is_current(key, epoch))?;
+            let attempt = run.last_attempt()?;
+            let named = run.spec.launch.resume_from.as_ref();
+            let source = named
+                .map(|name| source_of(state, name, &run.tenant).ok_or_else(|| name.clone()))
+                .transpose();
+            let mut savers = source.iter().flatten().copied().chain([run]);
+            Some(Self {
+                node: attempt.members.get(key.member as usize)?.node.clone(),
+                key,
+                placed_us: attempt.placed_us,
+                uploading_node: savers.find_map(|run| uploading_node(app, state, run)),
+                source: source.map(|run| run.map(|run| run.id.to_string())),
+            })
+        })
+    }
+
+    pub async fn plan(self, app: &App) -> Result<GetRestorePlanResponse, Status> {
+        let mut response = GetRestorePlanResponse::default();
+        let source = self
+            .source
+            .map_err(|name| Status::not_found(no_checkpoint(&name)))?;
+        let may_wait =
+            coordinator_driver::now_us().saturating_sub(self.placed_us) < MAX_UPLOAD_WAIT_US;
+        if let Some(node) = self.uploading_node.as_ref().filter(|_| may_wait) {
+            response.uploading_node = node.to_string();
+            return Ok(response);
+        }
+        let skipped = self
+            .uploading_node
+            .map(|node| format!("{node} did not finish its upload within an hour"));
+        let MemberKey {
+            run,
+            attempt,
+            member,
+        } = self.key;
+        let plan = app
+            .tracking
+            .restore_plan(&run.to_string(), (attempt, member), source.clone(), skipped)
+            .await;
+        let plan = plan.map_err(unavailable)?;
+        let plan =
+            plan.ok_or_else(|| Status::not_found(no_checkpoint(&source.unwrap_or_default())))?;
+        let content = serde_json::to_vec(&plan).map(Into::into);
+        let stored = app
+            .blobs
+            .take(futures::stream::iter([content]), u64::MAX)
+            .await;
+        response.plan_sha256 = stored.map_err(unavailable)?.0;
+        Ok(response)
+    }
+}
+
+fn unavailable(error: impl ToString) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+fn no_checkpoint(run: &str) -> String {
+    format!("{run} has no complete checkpoint to resume from")
+}
+
+fn source_of<'a>(state: &'a State, name: &str, tenant: &TenantName) -> Option<&'a Run> {
+    state
+        .runs()
+        .get(&name.parse().ok()?)
+        .filter(|run| run.tenant == *tenant)
+}
+
+/// A node that may still upload something of an attempt that has ended. One that has not yet reported to this leader may.
+fn uploading_node(app: &App, state: &State, run: &Run) -> Option<NodeName> {
+    let mut ended = run.attempts.iter().filter(|attempt| attempt.is_over());
+    ended.find_map(|attempt| {
+        let (_, member) = (0..).zip(&attempt.members).find(|(member, at)| {
+            let key = MemberKey {
+                run: run.id,
+                attempt: attempt.number,
+                member: *member,
+            };
+            !pending_uploads::is_lost(state, &at.node)
+                && app.hub.has_unsent(key, &at.node) != Some(false)
+        })?;
+        Some(member.node.clone())
+    })
+}
+
+/// Rejects a run that would wait for GPUs only to find that there is nothing to resume from.
+pub async fn check_source(app: &App, name: &str, tenant: &TenantName) -> Result<(), ApiError> {
+    let may_save_more = app.driver.read(|state| {
+        let run = source_of(state, name, tenant)?;
+        Some(!run.is_ended() || uploading_node(app, state, run).is_some())
+    });
+    let may_save_more = may_save_more.ok_or_else(|| {
+        ApiError::not_found(format!("tenant {tenant} has no {name} to resume from"))
+            .hint("see the runs with: platform runs list")
+    })?;
+    if may_save_more || !app.tracking.details(name).await?.checkpoints.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::invalid(no_checkpoint(name))
+        .allowed("a run that saved with run.log_checkpoint(PATH), platform.autolog() or --checkpoint-dir")
+        .hint(format!("its other files are listed by: platform artifacts list {name}")))
+}

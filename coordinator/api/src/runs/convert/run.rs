@@ -1,0 +1,269 @@
+//! Converts runs and attempts to their HTTP views.
+
+use super::spec::shown_spec;
+use super::{array, idle};
+use crate::costs::report::whole_gpu_us;
+use crate::server::Identity;
+use coordinator_admission::DeviceDescription;
+use coordinator_admission::workload::WorkloadSpec;
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::runs::{
+    Attempt, DeviceGrant, EndKind, MemberEnd, MemberPhase, Run, RunOutcome, RunPhase, StopReason,
+};
+use coordinator_core::state::State;
+use coordinator_scheduler::explain::missing_nodes;
+use platform_proto::http::{AttemptView, GrantView, MemberView, RunSpec, RunView};
+use platform_spec::{LedgerRow, TenantName};
+
+/// One run as the caller reads it; what it holds is charged until `now_us`.
+pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> RunView {
+    let rows = run_ledger_rows(run, now_us.max(state.time_us()));
+    let end = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
+    let (mut exit_code, mut client_exit_code, mut ended_us) = (None, None, None);
+    if let RunPhase::Ended { outcome, at_us } = &run.phase {
+        ended_us = Some(*at_us);
+        if let Some(MemberEnd {
+            kind: EndKind::Exited { code },
+            ..
+        }) = end
+        {
+            exit_code = Some(*code);
+        }
+        client_exit_code = Some(client_code(outcome, end));
+    }
+    let (spec, hidden_environment) = shown_spec(identity, run);
+    RunView {
+        id: run.id.to_string(),
+        spec: RunSpec {
+            command: run.command(),
+            ..spec
+        },
+        hidden_environment,
+        tenant: run.tenant.to_string(),
+        user: run.user.to_string(),
+        state: run_state(run).to_owned(),
+        detail: run_detail(state, run, now_us),
+        submitted_us: run.submitted_us,
+        started_us: run.last_attempt().and_then(|attempt| attempt.started_us),
+        ended_us,
+        exit_code,
+        client_exit_code,
+        element: array::element_view(state, run),
+        attempts: run
+            .attempts
+            .iter()
+            .map(|attempt| attempt_view(run, attempt))
+            .collect(),
+        cost_micro: rows.iter().map(LedgerRow::cost_micro).sum(),
+        gpu_us: whole_gpu_us(rows.iter().map(LedgerRow::gpu_milli_us).sum()),
+        currency: state.policy().currency.clone(),
+        simulated: rows.iter().any(|row| row.simulated),
+        idle: idle::idle_view(state, run, now_us),
+        justification: idle::justification_view(run),
+        unsent: Vec::new(),
+    }
+}
+
+/// The state of a run, in one word.
+pub fn run_state(run: &Run) -> &'static str {
+    match &run.phase {
+        RunPhase::Held => "held",
+        RunPhase::Queued => "queued",
+        RunPhase::Active => run.last_attempt().map_or("queued", attempt_state),
+        RunPhase::Ended { outcome, .. } => match outcome {
+            RunOutcome::Succeeded => "succeeded",
+            RunOutcome::Failed => "failed",
+            RunOutcome::Cancelled => "cancelled",
+        },
+    }
+}
+
+fn attempt_state(attempt: &Attempt) -> &'static str {
+    if attempt.is_over() {
+        return "ended";
+    }
+    if attempt.stopping.is_some() {
+        return "stopping";
+    }
+    match attempt.members.iter().map(|member| member.phase).min() {
+        Some(MemberPhase::Assigned) => "assigned",
+        Some(MemberPhase::Preparing) => "preparing",
+        _ => "running",
+    }
+}
+
+/// What its node is preparing, why a run waits, or how it ended.
+pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
+    match &run.phase {
+        RunPhase::Queued if state.is_held(run) => run.held_words(now_us),
+        RunPhase::Held => Some(match (&run.element, run.spec.after.as_slice()) {
+            (Some(element), []) => format!("waits for its turn in {}", element.array),
+            (_, after) => {
+                let after: Vec<String> = after.iter().map(ToString::to_string).collect();
+                format!("follows {}", after.join(", "))
+            }
+        }),
+        RunPhase::Queued => run
+            .last_attempt()
+            .and_then(|attempt| attempt.end.as_ref())
+            .map(|end| format!("waits again: {}", end.words()))
+            .or_else(|| absent_nodes(state, run)),
+        RunPhase::Active => state
+            .kept_on(run)
+            .next()
+            .map(|node| format!("node {node} is not heard; the run was told to go on there"))
+            .or_else(|| {
+                let members = &run.last_attempt()?.members;
+                members.iter().find_map(|member| member.detail.clone())
+            })
+            .or_else(|| idle::idle_words(state, run, now_us))
+            .or_else(|| run.stall_notice()),
+        RunPhase::Ended { outcome, .. } => match (outcome, &run.cancelled) {
+            (RunOutcome::Cancelled, Some(cancelled)) => Some(match &cancelled.reason {
+                Some(reason) => format!("cancelled by {}: {reason}", cancelled.by),
+                None => format!("cancelled by {}", cancelled.by),
+            }),
+            _ => run
+                .last_attempt()
+                .and_then(|attempt| attempt.end.as_ref())
+                .map(MemberEnd::words),
+        },
+    }
+}
+
+/// That a run waits for nodes which have yet to join, and how to add one.
+fn absent_nodes(state: &State, run: &Run) -> Option<String> {
+    let waiting = missing_nodes::explain(state, &run.spec, &run.tenant)?;
+    let hint = waiting.hint.unwrap_or_default();
+    Some(format!("{}; {hint}", waiting.summary))
+}
+
+/// What `platform run` exits with.
+fn client_code(outcome: &RunOutcome, end: Option<&MemberEnd>) -> i32 {
+    match (outcome, end.map(|end| &end.kind)) {
+        (RunOutcome::Succeeded, _) => 0,
+        (RunOutcome::Cancelled, _) | (RunOutcome::Failed, Some(EndKind::Stopped)) => 143,
+        (RunOutcome::Failed, Some(EndKind::Exited { code })) => *code,
+        (RunOutcome::Failed, Some(EndKind::Signaled { signal })) => 128 + signal,
+        (RunOutcome::Failed, Some(EndKind::TimeLimit)) => 124,
+        (RunOutcome::Failed, Some(EndKind::OutOfMemory)) => 137,
+        (RunOutcome::Failed, _) => 125,
+    }
+}
+
+/// How an attempt ended, for programs.
+fn end_kind(attempt: &Attempt, end: &MemberEnd) -> String {
+    let kind = match (&end.kind, &attempt.stopping) {
+        (EndKind::Exited { .. }, _) => "exited",
+        (EndKind::Signaled { .. }, _) => "signaled",
+        (EndKind::TimeLimit, _) => "time-limit",
+        (EndKind::OutOfMemory, _) => "out-of-memory",
+        (EndKind::LaunchFailed { .. }, _) => "launch-failed",
+        (EndKind::Fenced, _) => "fenced",
+        (EndKind::Lost, _) => "lost",
+        (EndKind::Stopped, Some(reason)) => match reason {
+            StopReason::Cancelled => "cancelled",
+            StopReason::MemberFailed => "member-failed",
+            StopReason::Idle => "idle",
+            StopReason::Stalled => "stalled",
+            StopReason::Evicted => "evicted",
+            StopReason::Quarantined { .. } => "quarantined",
+            StopReason::Preempted { .. }
+            | StopReason::Reclaimed { .. }
+            | StopReason::FairShare { .. }
+            | StopReason::TimeSlice { .. }
+            | StopReason::Moved { .. } => "preempted",
+        },
+        (EndKind::Stopped, None) => "stopped",
+    };
+    kind.to_owned()
+}
+
+fn attempt_view(run: &Run, attempt: &Attempt) -> AttemptView {
+    AttemptView {
+        number: attempt.number,
+        epoch: attempt.epoch.0,
+        state: attempt_state(attempt).to_owned(),
+        pool: run.pool_of(attempt).map(ToString::to_string),
+        placed_us: attempt.placed_us,
+        started_us: attempt.started_us,
+        ended_us: attempt.ended_us,
+        checkpointed_us: attempt.checkpointed_us,
+        end: attempt.end.as_ref().map(MemberEnd::words),
+        end_kind: attempt.end.as_ref().map(|end| end_kind(attempt, end)),
+        members: attempt
+            .members
+            .iter()
+            .map(|member| MemberView {
+                node: member.node.to_string(),
+                state: match member.phase {
+                    MemberPhase::Assigned => "assigned",
+                    MemberPhase::Preparing => "preparing",
+                    MemberPhase::Running => "running",
+                    MemberPhase::Ended => "ended",
+                }
+                .to_owned(),
+                devices: member.devices.iter().map(grant_view).collect(),
+                enforcement: member.enforcement.clone(),
+            })
+            .collect(),
+    }
+}
+
+fn grant_view(grant: &DeviceGrant) -> GrantView {
+    GrantView {
+        device: grant.device.to_string(),
+        index: grant.index,
+        model: grant.model.clone(),
+        share_milli: grant.share_milli,
+        memory_mib: grant.memory_mib,
+        simulated: grant.simulated,
+    }
+}
+
+/// The devices of the pools in which a run may start, those of each make of nodes once: a submit must not
+/// cost more where there are more nodes.
+fn devices_for<'a>(
+    state: &'a State,
+    spec: &'a WorkloadSpec,
+) -> impl Iterator<Item = &'a DeviceDescription> {
+    spec.pools()
+        .filter_map(|pool| state.makes().get(pool))
+        .flat_map(|makes| makes.keys())
+        .flat_map(|make| &make.devices)
+}
+
+/// Whether any GPU that a run may get is simulated.
+pub fn is_simulated(state: &State, spec: &WorkloadSpec) -> bool {
+    spec.gpu_milli() > 0 && devices_for(state, spec).any(|device| device.simulated)
+}
+
+/// The price of an hour of a whole run.
+pub struct HourPrice {
+    /// In millionths of the currency: of the dearest device that fits.
+    pub micro: u64,
+    /// Cheaper devices fit too.
+    pub at_most: bool,
+}
+
+/// What an hour of the whole run costs.
+pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -> HourPrice {
+    let discount = state
+        .policy()
+        .discount_percent(state.tenants(), tenant, spec);
+    let demand = state.policy().demand(spec);
+    let (least, dearest) = devices_for(state, spec)
+        .filter(|device| {
+            demand.accepts(&device.model)
+                && demand.memory_on(device.memory_mib) <= demand.memory_given_out(device.memory_mib)
+        })
+        .map(|device| state.policy().charged_price_micro(&device.model, discount))
+        .fold((u64::MAX, 0), |(least, dearest), price| {
+            (price.min(least), price.max(dearest))
+        });
+    let exact = u128::from(dearest) * u128::from(spec.gpu_milli()) / 1000;
+    HourPrice {
+        micro: u64::try_from(exact).unwrap_or(u64::MAX),
+        at_most: least < dearest && exact > 0,
+    }
+}

@@ -1,0 +1,516 @@
+//! Runs: submit, list, show, explain, cancel.
+
+use super::convert::{array, run, spec, start_estimate};
+use super::{arrays, checkpoints, start_estimates};
+use crate::costs::budgets;
+use crate::server::params::{self, DEFAULT_PAGE, LARGEST_PAGE, page_size, run_id};
+use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
+use crate::tracking::{pending_uploads, permissions};
+use axum::Json;
+use axum::extract::{Path, Query};
+use coordinator_admission::policy::Role;
+use coordinator_admission::workload::{ArrayRequest, Submission, WorkloadSpec};
+use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::{Event, State as Replicated};
+use coordinator_scheduler::explain::{Tier, explain_spec, held, pool_with_room};
+use coordinator_scheduler::forecast::Start;
+use platform_proto::http::{
+    CancelRequest, Explanation, JustifyRequest, RunList, RunSpec, RunView, SubmitRequest,
+    SubmitResponse,
+};
+use platform_spec::{CHECKPOINTS_LEVEL, FIRST_NODE_LEVEL, RunId, TenantName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeSet;
+
+/// The run, if it exists and the caller may see it. The error for another tenant's run is the same as for one that does
+/// not exist.
+pub fn visible<'a>(
+    state: &'a Replicated,
+    identity: &Identity,
+    id: RunId,
+) -> Result<&'a Run, ApiError> {
+    state
+        .runs()
+        .get(&id)
+        .filter(|run| identity.may_see(&run.tenant))
+        .ok_or_else(|| {
+            Refusal::new(RefusalKind::NotFound, format!("{id} does not exist"))
+                .hint("see the runs with: platform runs list")
+                .into()
+        })
+}
+
+impl App {
+    /// Reads a specification, if the caller may submit it.
+    pub(crate) fn asked_spec(
+        &self,
+        identity: &Identity,
+        spec: RunSpec,
+    ) -> Result<WorkloadSpec, ApiError> {
+        identity.require(Role::Member)?;
+        let mut spec = spec::spec_from_http(spec)?;
+        // Clients add it by themselves, so it must not block submits during an upgrade.
+        spec.launch
+            .git
+            .take_if(|_| !self.supports(CHECKPOINTS_LEVEL));
+        // The policy's default image applies to runs that name none, so they are in a container, too.
+        if self
+            .driver
+            .read(|state| state.policy().default_image.is_some())
+        {
+            spec::check_loader(&spec.environment)?;
+        }
+        if spec
+            .tenant
+            .as_ref()
+            .is_some_and(|tenant| *tenant != identity.tenant)
+        {
+            identity.require(Role::PlatformAdmin)?;
+        }
+        Ok(spec)
+    }
+
+    /// Refuses a specification whose package the caller has not uploaded.
+    pub(crate) async fn require_package(
+        &self,
+        identity: &Identity,
+        spec: &WorkloadSpec,
+    ) -> Result<(), ApiError> {
+        match &spec.source_sha256 {
+            Some(sha256) if !self.may_submit(identity, sha256).await? => {
+                let message = format!("the package {sha256} is not stored");
+                Err(
+                    ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
+                        .hint(format!("store it first: PUT /v1/blobs/{sha256}")),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// POST /v1/runs.
+pub async fn submit(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<SubmitRequest>,
+) -> Result<Json<SubmitResponse>, ApiError> {
+    let mut spec = app.asked_spec(&identity, request.spec)?;
+    spec.precedes_nodes =
+        app.supports(FIRST_NODE_LEVEL) && app.driver.read(|state| state.nodes().is_empty());
+    let array = array::array_request(request.array.as_deref(), request.sweep)?;
+    if let Some(source) = &spec.launch.resume_from {
+        let tenant = spec.tenant.as_ref().unwrap_or(&identity.tenant);
+        Box::pin(checkpoints::check_source(&app, source, tenant)).await?;
+    }
+    if request.dry_run {
+        let plan = plan(&app, &identity, spec, array.as_ref(), request.outlook);
+        return plan.await.map(Json);
+    }
+    app.require_package(&identity, &spec).await?;
+    let (spec, role) = (Box::new(spec), Some(identity.role));
+    let (tenant, user) = (identity.tenant.clone(), identity.user.clone());
+    let command = match array.clone() {
+        None => Command::Submit(commands::Submit {
+            spec,
+            tenant,
+            user,
+            role,
+        }),
+        Some(request) => Command::SubmitArray(commands::SubmitArray {
+            spec,
+            request: Box::new(request),
+            tenant,
+            user,
+            role,
+        }),
+    };
+    let events = app.propose(&identity, key.checked()?, command).await?;
+    metrics::counter!("coordinator_submits_total").increment(1);
+    let submitted = events.iter().find_map(|event| match event {
+        Event::RunQueued { run, warnings, .. } | Event::RunHeld { run, warnings } => {
+            Some((Submission::Run(*run), warnings.clone()))
+        }
+        Event::ArraySubmitted { array, warnings } => {
+            Some((Submission::Array(*array), warnings.clone()))
+        }
+        _ => None,
+    });
+    let (submitted, warnings) = submitted.ok_or_else(IdempotencyKey::reused)?;
+    tracing::debug!(%submitted, user = %identity.user, "submitted");
+    app.driver.read(|state| {
+        let (id, made) = match submitted {
+            Submission::Run(run) => (run, None),
+            Submission::Array(id) => (id.first_run(), Some(arrays::visible(state, &identity, id)?)),
+        };
+        let run = visible(state, &identity, id)?;
+        let now_us = coordinator_driver::now_us();
+        let size = made.map(|made| made.size as usize);
+        let own = || run::run_view(state, &identity, run, now_us);
+        Ok(Json(SubmitResponse {
+            run: made.is_none().then(own),
+            array: made.map(|made| array::array_view(state, &identity, made, now_us)),
+            elements: array::element_count(size, array.as_ref()),
+            warnings,
+            ..described(state, &identity, &run.tenant, &run.spec)
+        }))
+    })
+}
+
+/// What a dry run answers.
+async fn plan(
+    app: &App,
+    identity: &Identity,
+    spec: WorkloadSpec,
+    array: Option<&ArrayRequest>,
+    wants_outlook: bool,
+) -> Result<SubmitResponse, ApiError> {
+    let role = Some(identity.role);
+    let tenant = spec.tenant.as_ref().unwrap_or(&identity.tenant).clone();
+    let submit = commands::Submit {
+        spec: Box::new(spec.clone()),
+        tenant: tenant.clone(),
+        user: identity.user.clone(),
+        role,
+    };
+    let (mut plan, tier, others_wait) = app.driver.read(|state| {
+        let (admitted, size) = match array {
+            None => (state.admit(&tenant, role, spec)?, None),
+            Some(request) => {
+                let (admitted, elements) = state.admit_array(&tenant, role, spec, request)?;
+                (admitted, Some(elements.len()))
+            }
+        };
+        let waiting = explain_spec(state, &admitted.spec, &tenant);
+        // Count the queue of the pool in which it would start: runs ahead of it in other pools do not delay it.
+        let pool = pool_with_room(state, &admitted.spec, &tenant);
+        let there = pool.map(|pool| admitted.spec.in_pool(pool));
+        let asked = there.as_ref().unwrap_or(&admitted.spec);
+        let ahead = state.would_wait_behind(asked, &tenant, &identity.user);
+        let starts_now = waiting.tier == Tier::NextPlan && ahead == 0;
+        let plan = SubmitResponse {
+            elements: array::element_count(size, array),
+            defaulted: admitted.defaulted,
+            queue_ahead: ahead,
+            starts_now,
+            starts_in_pool: pool.filter(|_| starts_now).map(ToString::to_string),
+            waits_because: (!starts_now).then_some(waiting.summary),
+            warnings: admitted.warnings,
+            reasons: waiting.reasons,
+            ..described(state, identity, &tenant, &admitted.spec)
+        };
+        let others_wait = state.queues().pools().next().is_some();
+        Ok::<_, ApiError>((plan, waiting.tier, others_wait))
+    })?;
+    // Only the scheduler knows whether free devices go to this run or to others that wait.
+    // The futures are on the heap, or that of every submit would be as large.
+    if tier == Tier::NextPlan
+        && others_wait
+        && let Some(start) = Box::pin(start_estimates::start_of(app, submit.clone())).await?
+    {
+        (plan.starts_in_pool, plan.waits_because) = match start {
+            Start::Now(pool) => (Some(pool.to_string()), None),
+            Start::Later(waiting) => {
+                plan.reasons = waiting.reasons;
+                (None, Some(waiting.summary))
+            }
+        };
+        plan.starts_now = plan.starts_in_pool.is_some();
+    }
+    if wants_outlook && !plan.starts_now && tier != Tier::Held {
+        plan.outlook = Box::pin(start_estimates::of_submit(app, submit)).await?;
+    }
+    Ok(plan)
+}
+
+/// What an answer says of an admitted specification, whether or not it was submitted.
+fn described(
+    state: &Replicated,
+    identity: &Identity,
+    tenant: &TenantName,
+    spec: &WorkloadSpec,
+) -> SubmitResponse {
+    let price = run::price_per_hour(state, tenant, spec);
+    SubmitResponse {
+        spec: spec::spec_to_http(spec),
+        price_per_hour_micro: price.micro,
+        price_at_most: price.at_most,
+        currency: state.policy().currency.clone(),
+        budgets: budgets::of_run(state, identity, tenant, spec),
+        simulated: run::is_simulated(state, spec),
+        ..SubmitResponse::default()
+    }
+}
+
+/// Filters of the list.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListQuery {
+    /// Only runs in this state.
+    state: Option<String>,
+    /// Only runs of this user.
+    user: Option<String>,
+    /// Only runs of this tenant.
+    tenant: Option<String>,
+    /// Only runs with this tag, as `KEY=VALUE`.
+    tag: Option<String>,
+    /// Only runs of this array.
+    array: Option<String>,
+    /// Whether to return arrays in place of their runs.
+    #[serde(default)]
+    collapse: bool,
+    /// Most runs to return.
+    #[schemars(range(min = 1, max = LARGEST_PAGE), extend("default" = DEFAULT_PAGE))]
+    limit: Option<usize>,
+    /// Only runs before this one: `next` of the page before.
+    before: Option<String>,
+}
+
+/// Which runs a list is of.
+struct Filter<'a> {
+    query: &'a ListQuery,
+    tag: Option<(&'a str, &'a str)>,
+    /// Runs whose scripts have set the tag.
+    tagged_by_script: BTreeSet<RunId>,
+}
+
+impl Filter<'_> {
+    fn lets_through(&self, run: &Run) -> bool {
+        let is =
+            |wanted: &Option<String>, value: &str| wanted.as_ref().is_none_or(|it| it == value);
+        is(&self.query.user, run.user.as_str())
+            && is(&self.query.tenant, run.tenant.as_str())
+            && is(&self.query.state, run::run_state(run))
+            && self
+                .tag
+                .is_none_or(|(key, value)| match run.spec.tags.get(key) {
+                    // Cost tags take precedence over tags that the script has set.
+                    Some(given) => given == value,
+                    None => self.tagged_by_script.contains(&run.id),
+                })
+    }
+}
+
+/// GET /v1/runs, newest first.
+pub async fn list(
+    Call { app, identity }: Call,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<RunList>, ApiError> {
+    let limit = page_size(query.limit)?;
+    let before = query.before.as_deref().map(run_id).transpose()?;
+    let before = before.unwrap_or(RunId(u64::MAX));
+    let array = query.array.as_deref().map(params::array_id).transpose()?;
+    let tag = query.tag.as_deref().map(|text| {
+        text.split_once('=').ok_or_else(|| {
+            ApiError::invalid(format!("tag filter {text:?} is not valid")).allowed("KEY=VALUE")
+        })
+    });
+    let tag = tag.transpose()?;
+    let tracked = match tag {
+        Some((key, value)) => app.tracking.tagged(key, value).await,
+        None => Ok(Vec::new()),
+    };
+    // List the runs even if the tracking store is unavailable.
+    let notice = tracked.as_ref().err().map(|error| {
+        format!(
+            "found by the tags of their submission alone, not by those that scripts set: {error}"
+        )
+    });
+    let tracked = tracked.unwrap_or_default();
+    let tracked = tracked
+        .iter()
+        .filter_map(|run| permissions::platform_run(run));
+    let filter = Filter {
+        query: &query,
+        tag,
+        tagged_by_script: tracked.collect(),
+    };
+    app.driver.read(|state| {
+        let range = match array {
+            None => RunId(0)..before,
+            Some(id) => {
+                let runs = arrays::visible(state, &identity, id)?.runs();
+                runs.start.min(before)..runs.end.min(before)
+            }
+        };
+        let runs = state.runs().range(range).rev().map(|(_, run)| run);
+        let runs = runs.filter(|run| identity.may_see(&run.tenant) && filter.lets_through(run));
+        let page = page(state, &identity, runs, limit, query.collapse);
+        Ok(Json(RunList { notice, ..page }))
+    })
+}
+
+/// The first `limit` of these runs, or of the arrays in whose place they stand.
+fn page<'a>(
+    state: &Replicated,
+    identity: &Identity,
+    runs: impl Iterator<Item = &'a Run>,
+    limit: usize,
+    collapse: bool,
+) -> RunList {
+    let now_us = coordinator_driver::now_us();
+    let mut page = RunList::default();
+    let (mut last, mut shown) = (None::<RunId>, None);
+    for run in runs {
+        let element = run.element.as_ref().filter(|_| collapse);
+        let array = element.and_then(|element| state.arrays().get(&element.array));
+        if array.is_some_and(|array| shown == Some(array.id)) {
+            continue;
+        }
+        if page.runs.len() + page.arrays.len() == limit {
+            page.next = last.map(|last| last.to_string());
+            break;
+        }
+        match array {
+            Some(array) => {
+                let view = array::array_view(state, identity, array, now_us);
+                page.arrays.push(view);
+                shown = Some(array.id);
+                // The next page begins below its first element.
+                last = Some(array.id.first_run());
+            }
+            None => {
+                page.runs.push(run::run_view(state, identity, run, now_us));
+                last = Some(run.id);
+            }
+        }
+    }
+    page
+}
+
+/// GET /v1/runs/{run}.
+pub async fn show(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+) -> Result<Json<RunView>, ApiError> {
+    let id = run_id(&run)?;
+    app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        Ok(Json(RunView {
+            unsent: pending_uploads::view(&app, state, id),
+            ..run::run_view(state, &identity, run, coordinator_driver::now_us())
+        }))
+    })
+}
+
+/// GET /v1/runs/{run}/explain.
+pub async fn explain(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+) -> Result<Json<Explanation>, ApiError> {
+    let id = run_id(&run)?;
+    let waits = app.driver.read(|state| {
+        visible(state, &identity, id)
+            .map(|run| run.phase == RunPhase::Queued && !state.is_held(run))
+    })?;
+    let outlook = if waits {
+        start_estimates::of_run(&app, id).await?
+    } else {
+        None
+    };
+    app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        let now_us = coordinator_driver::now_us();
+        // Use the clock: the state's time stands still while nothing changes.
+        let mut waiting = held(state, run, now_us)
+            .unwrap_or_else(|| coordinator_scheduler::explain::explain(state, run));
+        if let Some(outlook) = &outlook {
+            waiting = waiting.beside(outlook);
+        }
+        if run.phase == RunPhase::Queued {
+            waiting.reasons.extend(words(&run.spec));
+        }
+        let view = run::run_view(state, &identity, run, now_us);
+        Ok(Json(Explanation {
+            run: view.id,
+            state: view.state,
+            tier: waiting.tier.as_str().to_owned(),
+            summary: match (waiting.tier, view.detail) {
+                (Tier::NotWaiting, Some(detail)) => format!("{}: {detail}", waiting.summary),
+                _ => waiting.summary,
+            },
+            reasons: waiting.reasons,
+            queue_ahead: state.queues().ahead(run).unwrap_or(0),
+            outlook: outlook.map(start_estimate::outlook_view),
+            hint: waiting.hint,
+        }))
+    })
+}
+
+/// POST /v1/runs/{run}/cancel.
+pub async fn cancel(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<CancelRequest>,
+) -> Result<Json<RunView>, ApiError> {
+    identity.require(Role::Member)?;
+    let id = run_id(&run)?;
+    app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        identity.require_own(state, &run.into())
+    })?;
+    let command = Command::Cancel(commands::Cancel {
+        run: id,
+        reason: request.reason,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    tracing::info!(run = %id, user = %identity.user, "cancelled");
+    show(Call { app, identity }, Path(run)).await
+}
+
+/// POST /v1/runs/{run}/justify.
+pub async fn justify(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<JustifyRequest>,
+) -> Result<Json<RunView>, ApiError> {
+    identity.require(Role::Member)?;
+    let id = run_id(&run)?;
+    app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        identity.require_own(state, &run.into())
+    })?;
+    if request.dry_run {
+        return app.driver.read(|state| {
+            let for_ms = state.check_justification(id, &request.reason, request.for_ms)?;
+            let run = visible(state, &identity, id)?;
+            let now_us = coordinator_driver::now_us();
+            let mut view = run::run_view(state, &identity, run, now_us);
+            view.justification = Some(platform_proto::http::JustificationView {
+                by: identity.actor(),
+                reason: request.reason,
+                at_us: now_us,
+                until_us: now_us.saturating_add(for_ms.saturating_mul(1000)),
+            });
+            Ok(Json(view))
+        });
+    }
+    let command = Command::Justify(commands::Justify {
+        run: id,
+        reason: request.reason,
+        for_ms: request.for_ms,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    show(Call { app, identity }, Path(run)).await
+}
+
+/// What its priority does for a run that waits, in words; `None` where it has the usual one.
+pub fn words(spec: &WorkloadSpec) -> Option<String> {
+    let class = spec.priority_class.as_deref();
+    let named = match class {
+        Some(class) => format!("its priority is {} ({class})", spec.priority),
+        None => format!("its priority is {}", spec.priority),
+    };
+    let right = if spec.never_preempts {
+        "it goes before lower ones of its tenant and stops none of them"
+    } else {
+        "it goes before lower ones of its tenant, and may stop them"
+    };
+    (spec.priority != 0 || class.is_some_and(|class| class != "normal"))
+        .then(|| format!("{named}: {right}"))
+}

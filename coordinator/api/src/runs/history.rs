@@ -1,0 +1,107 @@
+//! Runs of a period and the state at its start, for simulations with other quotas. They are read in pages, so that no
+//! request blocks the log for long.
+
+use super::convert::history;
+use crate::server::params::run_id;
+use crate::server::streaming::Octets;
+use crate::server::{ApiError, Call};
+use axum::Json;
+use axum::extract::Query;
+use coordinator_admission::policy::Role;
+use coordinator_core::arrays::Array;
+use coordinator_core::state::State as Replicated;
+use coordinator_replica::write_snapshot;
+use platform_proto::http::HistoryPage;
+use platform_spec::{ArrayId, RunId};
+use raft::eraftpb::SnapshotMetadata;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// Runs on a page: the state is locked for a few milliseconds.
+const PAGE_RUNS: usize = 1_000;
+
+/// Period and page.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HistoryQuery {
+    /// Start of the period.
+    since_us: u64,
+    /// End of the period.
+    until_us: u64,
+    /// Only runs after this one: `next` of the page before.
+    after: Option<String>,
+}
+
+/// GET /v1/history.
+pub async fn page(
+    Call { app, identity }: Call,
+    Query(query): Query<HistoryQuery>,
+) -> Result<Json<HistoryPage>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let HistoryQuery {
+        since_us, until_us, ..
+    } = query;
+    if since_us >= until_us {
+        return Err(ApiError::invalid(format!(
+            "the period from {since_us} to {until_us} is empty"
+        ))
+        .allowed("a 'since' before 'until'"));
+    }
+    let after = query.after.as_deref().map(run_id).transpose()?;
+    let page = app.driver.read(|state| {
+        let mut past = state
+            .past_runs_after(after.unwrap_or(RunId(0)), since_us)
+            .take_while(|run| run.submitted_us < until_us);
+        let runs: Vec<_> = past
+            .by_ref()
+            .take(PAGE_RUNS)
+            .map(|run| Replicated::past_run(run, since_us, until_us))
+            .collect();
+        let arrays: BTreeMap<ArrayId, &Array> = runs
+            .iter()
+            .filter_map(|run| state.arrays().get_key_value(&run.array?))
+            .map(|(id, array)| (*id, array))
+            .collect();
+        let next = past.next().and(runs.last()).map(|last| last.id.to_string());
+        HistoryPage {
+            runs: runs.iter().map(history::run_to_http).collect(),
+            arrays: arrays.into_values().map(history::array_to_http).collect(),
+            next,
+        }
+    });
+    Ok(Json(page))
+}
+
+/// Period.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FrameQuery {
+    /// Start of the period.
+    since_us: u64,
+}
+
+/// GET /v1/history/frame. Returns the state at the start of a period ([`Replicated::frame`]) as a snapshot: the client
+/// runs the same core, so that new settings need no conversion here.
+pub async fn frame(
+    Call { app, identity }: Call,
+    Query(query): Query<FrameQuery>,
+) -> Result<Octets, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let frame = app.driver.read(|state| state.frame(query.since_us));
+    let mut bytes = Vec::new();
+    write_snapshot(&mut bytes, &SnapshotMetadata::default(), &frame)
+        .map_err(|error| ApiError::internal(error.to_string()))?;
+    Ok(Octets::new(bytes))
+}
+
+/// Reads the response of [`frame`].
+///
+/// # Errors
+///
+/// The bytes are from a version that this one cannot read.
+pub fn read_frame(bytes: &[u8]) -> Result<Replicated, String> {
+    coordinator_replica::read_snapshot(bytes)
+        .map(|(_, frame)| frame)
+        .map_err(|error| error.to_string())
+}

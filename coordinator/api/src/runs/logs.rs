@@ -1,0 +1,291 @@
+//! A run's log, as bytes from an offset: from its node while it is live, else as stored at its end. If the response
+//! breaks off, the client asks again from its current offset.
+
+use super::exec;
+use super::handlers::visible;
+use crate::server::params::run_id;
+use crate::server::streaming::{Lines, Octets};
+use crate::server::{ApiError, App, Call, Identity};
+use axum::extract::{Path, Query};
+use axum::http::header;
+use axum::response::IntoResponse as _;
+use coordinator_core::runs::MemberPhase;
+use futures::TryStreamExt;
+use platform_spec::{MemberKey, NodeName, RunId};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+const CHUNKS_IN_FLIGHT: usize = 16;
+
+/// Which log, and which part of it.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LogQuery {
+    /// Number of bytes to skip.
+    offset: Option<u64>,
+    /// Whether to continue until the run ends.
+    follow: Option<bool>,
+    /// Number of the attempt. Absent: the last.
+    attempt: Option<u32>,
+    /// Rank of the member of a distributed run. Absent: 0.
+    member: Option<u32>,
+    /// Record in the audit log that the caller watches the run, also if it is their own.
+    attach: Option<bool>,
+}
+
+/// GET /v1/runs/{run}/logs. The audit log records who reads the output of another user's live run, and who sets
+/// `attach`.
+pub async fn logs(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    Query(query): Query<LogQuery>,
+) -> Result<Octets, ApiError> {
+    let id = run_id(&run)?;
+    let is_own = app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        match query.attempt {
+            Some(number) if number == 0 || run.attempt(number).is_none() => {
+                Err(ApiError::not_found(format!("{id} has no attempt {number}"))
+                    .allowed(format!("1 to {}", run.attempts.len())))
+            }
+            _ if query.member.is_some_and(|member| member >= run.spec.nodes) => Err(
+                ApiError::not_found(format!("{id} has no member {}", query.member.unwrap_or(0)))
+                    .allowed(format!("0 to {}", run.spec.nodes - 1)),
+            ),
+            _ => Ok(identity.owns(&run.user, run.users_tenant())),
+        }
+    })?;
+    let follow = query.follow.unwrap_or(false);
+    let is_told = query.attach.unwrap_or(false) || !is_own;
+    let body = Lines::body(CHUNKS_IN_FLIGHT, move |chunks| async move {
+        let member = query.member.unwrap_or(0);
+        let reading = Reading {
+            app: &app,
+            id,
+            member,
+            attempt: query.attempt,
+            follow,
+            offset: query.offset.unwrap_or(0),
+            chunks: &chunks,
+        };
+        // Record the access before any output is sent, if there may be some.
+        let is_told = !is_told || tell_attached(&app, &identity, (id, member), false).await?;
+        let mut reading = std::pin::pin!(reading.send_all());
+        if !is_told && follow {
+            tokio::select! {
+                biased;
+                told = tell_attached(&app, &identity, (id, member), true) => {
+                    told?;
+                }
+                read = &mut reading => return read,
+            }
+        }
+        reading.await
+    });
+    Ok(Octets::new(([(header::CACHE_CONTROL, "no-store")], body)))
+}
+
+/// The last bytes of a run's log as it is now, read with the caller's rights.
+pub async fn end(call: Call, id: RunId, most_bytes: usize) -> Result<Vec<u8>, ApiError> {
+    let log = logs(call, Path(id.to_string()), Query(LogQuery::default())).await?;
+    let (mut chunks, mut end) = (
+        log.into_response().into_body().into_data_stream(),
+        Vec::new(),
+    );
+    let broken = |error: axum::Error| ApiError::unavailable(error.to_string());
+    while let Some(chunk) = chunks.try_next().await.map_err(broken)? {
+        end.extend_from_slice(&chunk);
+        end.drain(..end.len().saturating_sub(most_bytes));
+    }
+    Ok(end)
+}
+
+/// Records in the audit log who reads the output of a live member. With `waits`, waits until it runs. Returns whether
+/// nothing is left to record.
+async fn tell_attached(
+    app: &App,
+    identity: &Identity,
+    (id, member): (RunId, u32),
+    waits: bool,
+) -> Result<bool, ApiError> {
+    let mut applied = app.driver.watch();
+    loop {
+        applied.borrow_and_update();
+        let phase = app.driver.read(|state| {
+            let run = state.runs().get(&id).filter(|run| !run.is_ended())?;
+            let members = run.last_attempt().map(|attempt| &attempt.members);
+            let member = members.and_then(|members| members.get(member as usize));
+            Some(member.map(|member| member.phase))
+        });
+        match phase {
+            None => return Ok(true),
+            Some(Some(MemberPhase::Running)) => {
+                exec::tell(app, identity, id, member, "its output".to_owned()).await?;
+                return Ok(true);
+            }
+            Some(_) if !waits || applied.changed().await.is_err() => return Ok(false),
+            Some(_) => {}
+        }
+    }
+}
+
+struct Reading<'a> {
+    app: &'a App,
+    id: RunId,
+    member: u32,
+    attempt: Option<u32>,
+    follow: bool,
+    offset: u64,
+    chunks: &'a Lines,
+}
+
+/// Result of reading from a node.
+enum FromNode {
+    /// The whole log was sent.
+    Complete,
+    /// The reader has left.
+    Left,
+    /// The node is not connected, has disconnected, or cannot read the log.
+    Gone(String),
+    /// The node has no log of that member.
+    Absent(String),
+}
+
+impl Reading<'_> {
+    async fn send_all(mut self) -> Result<(), ApiError> {
+        let mut applied = self.app.driver.watch();
+        let mut sessions = self.app.hub.changes();
+        loop {
+            applied.borrow_and_update();
+            sessions.borrow_and_update();
+            let found = self.locate()?;
+            let mut missing = "the run has not been placed yet".to_owned();
+            if let Some((key, node, ended)) = found {
+                if ended && let Some(sha256) = self.stored(key).await? {
+                    return self.send_stored(&sha256).await;
+                }
+                let before = self.offset;
+                let mut absent = false;
+                match self.send_from_node(key, &node).await {
+                    // The client read too slowly, or the session has reconnected: continue from here.
+                    FromNode::Gone(_) if self.offset > before => continue,
+                    FromNode::Complete | FromNode::Left => return Ok(()),
+                    FromNode::Gone(reason) => missing = reason,
+                    FromNode::Absent(reason) => (absent, missing) = (true, reason),
+                }
+                if let Some(sha256) = self.stored(key).await? {
+                    return self.send_stored(&sha256).await;
+                }
+                // A node forgets an ended member after its log is stored. An empty log is never stored, so all of it
+                // has been sent.
+                if ended && absent {
+                    return Ok(());
+                }
+                if ended && !self.follow {
+                    return Err(ApiError::unavailable(missing));
+                }
+            } else if !self.follow || self.is_over() {
+                return Ok(());
+            }
+            tokio::select! {
+                changed = applied.changed() => changed.map_err(|_| ApiError::unavailable(missing))?,
+                changed = sessions.changed() => changed.map_err(|_| ApiError::unavailable(missing))?,
+                () = self.chunks.closed() => return Ok(()),
+            }
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.app.driver.read(|state| {
+            state
+                .runs()
+                .get(&self.id)
+                .is_none_or(coordinator_core::runs::Run::is_ended)
+        })
+    }
+
+    /// The member, its node, and whether it has ended. The attempt stays the same once it is chosen.
+    fn locate(&mut self) -> Result<Option<(MemberKey, NodeName, bool)>, ApiError> {
+        let found = self.app.driver.read(|state| {
+            let run = state.runs().get(&self.id)?;
+            let attempt = match self.attempt {
+                Some(number) => run.attempt(number)?,
+                None => run.last_attempt()?,
+            };
+            let member = attempt.members.get(self.member as usize)?;
+            let key = MemberKey {
+                run: self.id,
+                attempt: attempt.number,
+                member: self.member,
+            };
+            Some((key, member.node.clone(), member.phase == MemberPhase::Ended))
+        });
+        if let Some((key, ..)) = &found {
+            self.attempt = Some(key.attempt);
+        }
+        Ok(found)
+    }
+
+    async fn stored(&self, key: MemberKey) -> Result<Option<String>, ApiError> {
+        let path = format!("logs/attempt-{}-member-{}.log", key.attempt, key.member);
+        Ok(self
+            .app
+            .tracking
+            .artifact(&self.id.to_string(), &path)
+            .await?)
+    }
+
+    async fn send_stored(&mut self, sha256: &str) -> Result<(), ApiError> {
+        let mut stream = self.app.blobs.get(sha256).await?;
+        let mut skip = self.offset;
+        while let Some(bytes) = stream.try_next().await? {
+            let len = bytes.len() as u64;
+            if skip >= len {
+                skip -= len;
+                continue;
+            }
+            let rest = bytes.slice(usize::try_from(skip).unwrap_or(usize::MAX)..);
+            skip = 0;
+            if !self.chunks.send(rest).await {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_from_node(&mut self, key: MemberKey, node: &NodeName) -> FromNode {
+        let Some(mut reader) = self.app.hub.read_log(node, key, self.offset, self.follow) else {
+            return FromNode::Gone(format!("node {node} is not connected"));
+        };
+        loop {
+            let chunk = tokio::select! {
+                chunk = reader.next() => chunk,
+                () = self.chunks.closed() => return FromNode::Left,
+            };
+            let Some(chunk) = chunk else {
+                return FromNode::Gone(format!("node {node} broke off"));
+            };
+            if !chunk.error.is_empty() {
+                return if chunk.absent {
+                    FromNode::Absent(chunk.error)
+                } else {
+                    FromNode::Gone(chunk.error)
+                };
+            }
+            // An agent must answer from the requested offset: anything else would repeat or skip bytes.
+            if !chunk.content.is_empty() && chunk.offset != self.offset {
+                return FromNode::Gone(format!(
+                    "node {node} answered from offset {}",
+                    chunk.offset
+                ));
+            }
+            self.offset += chunk.content.len() as u64;
+            if !chunk.content.is_empty() && !self.chunks.send(chunk.content.into()).await {
+                return FromNode::Left;
+            }
+            if chunk.end {
+                return FromNode::Complete;
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Requests the outputs that a run left on its nodes because they exceeded the limit.
+
+use super::handlers::visible;
+use crate::server::params::run_id;
+use crate::server::{ApiError, Call};
+use axum::Json;
+use axum::extract::Path;
+use coordinator_admission::policy::Role;
+use coordinator_services::agents::convert::key_to_proto;
+use platform_proto::agent::{UploadOutputs, coordinator_message};
+use platform_proto::http::{HeldOutputs, OutputReport};
+use platform_spec::{MemberKey, utc_text};
+
+/// POST /v1/runs/{run}/outputs. Nothing is recorded: the client repeats the request until nothing is uploading.
+pub async fn upload(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+) -> Result<Json<HeldOutputs>, ApiError> {
+    identity.require(Role::Member)?;
+    let id = run_id(&run)?;
+    let run = app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        identity.require_own(state, &run.into())?;
+        Ok::<_, ApiError>(run.clone())
+    })?;
+    let request = |report: &OutputReport| {
+        let attempt = run.attempt(report.attempt)?;
+        let key = MemberKey {
+            run: id,
+            attempt: report.attempt,
+            member: report.member,
+        };
+        let message = UploadOutputs {
+            key: Some(key_to_proto(key)),
+            epoch: attempt.epoch.0,
+        };
+        let node = &attempt.members.get(report.member as usize)?.node;
+        app.hub
+            .send(node, coordinator_message::Message::UploadOutputs(message))
+            .then_some(())
+    };
+    let mut reports = app.tracking.details(&id.to_string()).await?.outputs;
+    reports.retain(OutputReport::has_files_over_limit);
+    for report in reports.iter_mut().filter(|report| report.error.is_none()) {
+        report.error = match report
+            .held_until_us
+            .filter(|until_us| *until_us < coordinator_driver::now_us())
+        {
+            Some(until_us) => Some(format!("they expired at {}", utc_text(until_us))),
+            None => request(report)
+                .is_none()
+                .then(|| "the node is not connected".to_owned()),
+        };
+    }
+    let (uploading, unavailable) = reports
+        .into_iter()
+        .partition(|report| report.error.is_none());
+    Ok(Json(HeldOutputs {
+        uploading,
+        unavailable,
+    }))
+}

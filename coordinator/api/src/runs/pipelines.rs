@@ -1,0 +1,404 @@
+//! Pipelines: the steps that their runs ask for, what people see of them, and the lineage of models.
+
+use super::convert::run;
+use super::handlers::visible;
+use crate::server::params::{self, page_size, run_id};
+use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
+use crate::serving::deployments;
+use crate::tracking::{blobs, pending_uploads, permissions};
+use axum::Json;
+use axum::extract::{Path, Query};
+use coordinator_core::commands::{Command, DecideModel, SubmitStep};
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::pipelines::{ModelDecision, Pipeline};
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::{Event, State};
+use platform_proto::http::{
+    CacheCandidates, EndedSteps, Lineage, ModelDecisionRequest, ModelDecisionView, PipelineList,
+    PipelineView, StepRequest, StepView,
+};
+use platform_spec::{INTEGRITY_LEVEL, LedgerRow, ModelName, RunId};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::time::Duration;
+
+/// How long a request waits for the end of a step. The Python package waits 15 seconds for an answer.
+const WAIT_FOR_END: Duration = Duration::from_secs(10);
+/// The client downloads and checks the dependencies of each cache candidate.
+const MAX_CANDIDATES: usize = 10;
+
+/// The run of a pipeline, if the caller is that very run.
+fn own_run(identity: &Identity, run: &str) -> Result<RunId, ApiError> {
+    let id = run_id(run)?;
+    if identity.run() == Some(id) {
+        return Ok(id);
+    }
+    Err(ApiError::forbidden(format!(
+        "only {id} itself may do this, with the token of its run"
+    ))
+    .hint("start a pipeline with: platform pipelines run FILE"))
+}
+
+fn pipeline<'a>(
+    state: &'a State,
+    identity: &Identity,
+    id: RunId,
+) -> Result<(&'a Run, &'a Pipeline), ApiError> {
+    let run = visible(state, identity, id)?;
+    let pipeline = state.pipelines().runs.get(&id).ok_or_else(|| {
+        ApiError::not_found(format!("{id} is not a pipeline"))
+            .hint("see them with: platform pipelines list")
+    })?;
+    Ok((run, pipeline))
+}
+
+fn cost_micro(state: &State, run: &Run) -> u64 {
+    let rows = run_ledger_rows(run, coordinator_driver::now_us().max(state.time_us()));
+    rows.iter().map(LedgerRow::cost_micro).sum()
+}
+
+/// A step as one pipeline has used it.
+fn step_view(state: &State, pipeline: RunId, id: RunId, needs: &[RunId]) -> Option<StepView> {
+    let (run, step) = (state.runs().get(&id)?, state.pipelines().steps.get(&id)?);
+    let used = state
+        .pipelines()
+        .runs
+        .get(&pipeline)
+        .and_then(|one| one.steps.get(&id));
+    Some(StepView {
+        run: id.to_string(),
+        name: run.spec.name.clone(),
+        function: step.function.clone(),
+        state: run::run_state(run).to_owned(),
+        detail: run::run_detail(state, run, coordinator_driver::now_us()),
+        cached: step.pipeline != pipeline,
+        cache_reason: used.and_then(|used| used.cache_reason.clone()),
+        needs: needs.iter().map(ToString::to_string).collect(),
+        attempts: run.attempts.len(),
+        started_us: run.last_attempt().and_then(|attempt| attempt.started_us),
+        ended_us: match run.phase {
+            RunPhase::Ended { at_us, .. } => Some(at_us),
+            _ => None,
+        },
+        cost_micro: cost_micro(state, run),
+        code: step.code.clone(),
+        source_sha256: run.spec.source_sha256.clone(),
+        data: step.data.clone(),
+    })
+}
+
+fn decision_view(decision: &ModelDecision) -> ModelDecisionView {
+    ModelDecisionView {
+        model: decision.model.to_string(),
+        version: decision.version,
+        outcome: decision.outcome.clone(),
+        reason: decision.reason.clone(),
+    }
+}
+
+/// A pipeline without its steps.
+fn summary(state: &State, identity: &Identity, run: &Run, pipeline: &Pipeline) -> PipelineView {
+    let is_own = |id: &&RunId| {
+        state
+            .pipelines()
+            .steps
+            .get(id)
+            .is_some_and(|step| step.pipeline == run.id)
+    };
+    let own = pipeline
+        .steps
+        .keys()
+        .filter(is_own)
+        .filter_map(|id| state.runs().get(id));
+    let run = run::run_view(state, identity, run, coordinator_driver::now_us());
+    PipelineView {
+        name: pipeline.name.clone(),
+        schedule: pipeline
+            .started_by
+            .as_ref()
+            .map(|(name, _)| name.to_string()),
+        cause: pipeline.started_by.as_ref().map(|(_, cause)| cause.clone()),
+        step_count: pipeline.steps.len(),
+        cached_count: pipeline.steps.len() - own.clone().count(),
+        cost_micro: run.cost_micro + own.map(|step| cost_micro(state, step)).sum::<u64>(),
+        steps: Vec::new(),
+        decisions: pipeline.decisions.iter().map(decision_view).collect(),
+        run,
+    }
+}
+
+/// Filters of the list.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListQuery {
+    /// Only runs of the pipeline with this name.
+    name: Option<String>,
+    /// Most runs to return, up to 1,000. Absent: 50.
+    limit: Option<usize>,
+}
+
+/// GET /v1/pipelines.
+pub async fn list(
+    Call { app, identity }: Call,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<PipelineList>, ApiError> {
+    let limit = page_size(query.limit)?;
+    Ok(Json(app.driver.read(|state| {
+        let named = |(_, one): &(&RunId, &Pipeline)| {
+            query.name.as_ref().is_none_or(|name| *name == one.name)
+        };
+        let all = state.pipelines().runs.iter().rev().filter(named);
+        let seen = all.filter_map(|(id, one)| Some((state.runs().get(id)?, one)));
+        let seen = seen
+            .filter(|(run, _)| identity.may_see(&run.tenant))
+            .take(limit);
+        PipelineList {
+            pipelines: seen
+                .map(|(run, one)| summary(state, &identity, run, one))
+                .collect(),
+        }
+    })))
+}
+
+/// GET /v1/pipelines/{run}.
+pub async fn show(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+) -> Result<Json<PipelineView>, ApiError> {
+    let id = run_id(&run)?;
+    app.driver.read(|state| {
+        let (run, pipeline) = pipeline(state, &identity, id)?;
+        let mut steps: Vec<_> = pipeline.steps.iter().collect();
+        steps.sort_unstable_by_key(|(_, used)| used.position);
+        let steps = steps
+            .into_iter()
+            .filter_map(|(step, used)| step_view(state, id, *step, &used.needs));
+        Ok(Json(PipelineView {
+            steps: steps.collect(),
+            ..summary(state, &identity, run, pipeline)
+        }))
+    })
+}
+
+/// The step to look up.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CacheQuery {
+    /// Hash of the step's code, inputs and packages.
+    key: String,
+    /// Container image of the step. Absent: that of the pipeline.
+    image: Option<String>,
+}
+
+/// GET /v1/pipelines/{run}/cache.
+pub async fn cache_candidates(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    Query(query): Query<CacheQuery>,
+) -> Result<Json<CacheCandidates>, ApiError> {
+    let id = run_id(&run)?;
+    app.driver.read(|state| {
+        let run = visible(state, &identity, id)?;
+        if !state.cluster().supports(INTEGRITY_LEVEL) {
+            // The same status as from a coordinator without this route.
+            return Err(ApiError::not_found(
+                "cache lookups need the new version on all coordinators",
+            ));
+        }
+        let runs = state.cache_candidates(run, &query.key, query.image.as_deref());
+        let steps = runs.filter_map(|step| step_view(state, id, step, &[]));
+        Ok(Json(CacheCandidates {
+            steps: steps.take(MAX_CANDIDATES).collect(),
+        }))
+    })
+}
+
+/// POST /v1/pipelines/{run}/steps.
+pub async fn submit_step(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    key: IdempotencyKey,
+    Json(request): Json<StepRequest>,
+) -> Result<Json<StepView>, ApiError> {
+    let pipeline = own_run(&identity, &run)?;
+    if let Some(image) = &request.options.image {
+        params::check_image(image)?;
+    }
+    let needs = request.needs.iter().map(|run| run_id(run));
+    let needs: Vec<RunId> = needs.collect::<Result<_, _>>()?;
+    request
+        .files
+        .iter()
+        .try_for_each(|file| blobs::check_address(&file.sha256))?;
+    // The node fetches whatever is listed, so the tenant has to have each file.
+    let named = request
+        .files
+        .iter()
+        .map(|file| file.sha256.clone())
+        .collect();
+    if let Some(sha256) = app.foreign(&identity, named).await?.first() {
+        return Err(ApiError::not_found(format!(
+            "tenant {} has no blob {sha256}",
+            identity.tenant
+        )));
+    }
+    let files_sha256 = match request.files.is_empty() {
+        true => None,
+        false => Some(app.store_small(&blobs::list_of(request.files)).await?),
+    };
+    let command = Command::SubmitStep(SubmitStep {
+        pipeline,
+        pipeline_name: request.pipeline,
+        function: request.function,
+        name: request.name,
+        key: request.key,
+        code: request.code,
+        newer_than: request.newer_than.as_deref().map(run_id).transpose()?,
+        cache_reason: request.cache_reason,
+        reuse: request.reuse.as_deref().map(run_id).transpose()?,
+        command: request.command,
+        files_sha256,
+        needs: needs.clone(),
+        data: request.data,
+        options: Box::new(request.options),
+    });
+    let events = app.propose(&identity, key.checked()?, command).await?;
+    let step = events.iter().find_map(|event| match event {
+        Event::StepTaken { run, .. } => app
+            .driver
+            .read(|state| step_view(state, pipeline, *run, &needs)),
+        _ => None,
+    });
+    step.map(Json).ok_or_else(IdempotencyKey::reused)
+}
+
+/// Steps to wait for.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EndedQuery {
+    /// Ids of their runs, with commas between them.
+    among: String,
+}
+
+/// GET /v1/pipelines/{run}/ended.
+pub async fn ended(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    Query(query): Query<EndedQuery>,
+) -> Result<Json<EndedSteps>, ApiError> {
+    let id = run_id(&run)?;
+    let among: Vec<RunId> = query
+        .among
+        .split(',')
+        .map(run_id)
+        .collect::<Result<_, _>>()?;
+    let (mut applied, mut sessions) = (app.driver.watch(), app.hub.changes());
+    let mut patience = std::pin::pin!(tokio::time::sleep(WAIT_FOR_END));
+    loop {
+        applied.borrow_and_update();
+        sessions.borrow_and_update();
+        let steps = ended_among(&app, &identity, id, &among)?;
+        if !steps.is_empty() {
+            return Ok(Json(EndedSteps { steps }));
+        }
+        let changed = tokio::select! {
+            changed = applied.changed() => changed,
+            changed = sessions.changed() => changed,
+            () = &mut patience => return Ok(Json(EndedSteps { steps })),
+        };
+        changed.map_err(|_| ApiError::unavailable("the coordinator is stopping"))?;
+    }
+}
+
+fn ended_among(
+    app: &App,
+    identity: &Identity,
+    id: RunId,
+    among: &[RunId],
+) -> Result<Vec<StepView>, ApiError> {
+    app.driver.read(|state| {
+        let (_, pipeline) = pipeline(state, identity, id)?;
+        let mut ended = Vec::new();
+        for step in among {
+            let used = pipeline.steps.get(step);
+            let used =
+                used.ok_or_else(|| ApiError::invalid(format!("{step} is no step of {id}")))?;
+            let is_over = !state.live().contains(step);
+            if is_over
+                && !pending_uploads::is_under_way(app, state, visible(state, identity, *step)?)
+            {
+                ended.extend(step_view(state, id, *step, &used.needs));
+            }
+        }
+        Ok(ended)
+    })
+}
+
+/// POST /v1/pipelines/{run}/decisions.
+pub async fn decide(
+    Call { app, identity }: Call,
+    Path(run): Path<String>,
+    Json(request): Json<ModelDecisionRequest>,
+) -> Result<Json<ModelDecisionView>, ApiError> {
+    let id = own_run(&identity, &run)?;
+    let (model, version) = (ModelName::new(&request.model)?, request.version);
+    let command = Command::DecideModel(DecideModel {
+        pipeline: id,
+        pipeline_name: request.pipeline,
+        model: model.clone(),
+        version,
+        refusal: request.refusal,
+    });
+    app.propose(&identity, None, command).await?;
+    app.driver.read(|state| {
+        let mut decisions = pipeline(state, &identity, id)?.1.decisions.iter();
+        let decision = decisions.find(|one| one.model == model && one.version == version);
+        let decision = decision.ok_or_else(|| ApiError::internal("the decision was not kept"))?;
+        Ok(Json(decision_view(decision)))
+    })
+}
+
+/// Which version.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LineageQuery {
+    /// Version of the model. Absent: the one in production, else the newest.
+    version: Option<u64>,
+}
+
+/// GET /v1/models/{model}/lineage.
+pub async fn lineage(
+    Call { app, identity }: Call,
+    Path(model): Path<String>,
+    Query(query): Query<LineageQuery>,
+) -> Result<Json<Lineage>, ApiError> {
+    let production = app
+        .driver
+        .read(|state| state.deployments().get(model.as_str())?.production);
+    let (registered, version) =
+        deployments::find(&app, &model, query.version.or(production)).await?;
+    let trained = app.tracking.run(&version.run).await?;
+    deployments::owner(&app, &identity, &registered, trained.as_ref())?;
+    app.driver.read(|state| {
+        let run = permissions::platform_run(&version.run)
+            .and_then(|id| visible(state, &identity, id).ok());
+        let pipelines = state.pipelines();
+        let of = run
+            .and_then(|run| pipelines.steps.get(&run.id))
+            .map(|step| step.pipeline);
+        let steps = run.map(|run| pipelines.lineage(run.id)).unwrap_or_default();
+        let steps = steps
+            .into_iter()
+            .filter_map(|id| step_view(state, of?, id, pipelines.needs(id)));
+        let pipeline = of.and_then(|id| pipeline(state, &identity, id).ok());
+        Ok(Json(Lineage {
+            model,
+            version: version.version,
+            in_production: production == Some(version.version),
+            run: run.map(|run| run::run_view(state, &identity, run, coordinator_driver::now_us())),
+            pipeline: pipeline.map(|(run, one)| summary(state, &identity, run, one)),
+            steps: steps.collect(),
+            tracked_run: version.run,
+        }))
+    })
+}

@@ -1,0 +1,49 @@
+//! The queue at a glance: how many runs wait, and why the oldest do.
+
+use super::convert::run;
+use crate::server::{ApiError, Call};
+use axum::Json;
+use coordinator_core::runs::RunPhase;
+use coordinator_scheduler::explain::{self, Tier};
+use platform_proto::http::{QueueSummary, QueuedRun};
+use platform_spec::RunId;
+
+/// Each explanation examines every node.
+const MAX_EXPLAINED: usize = 50;
+
+/// GET /v1/queue.
+pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, ApiError> {
+    let [queued, held]: [Vec<RunId>; 2] = app.driver.read(|state| {
+        [RunPhase::Queued, RunPhase::Held].map(|phase| {
+            let runs = state.live().iter().filter_map(|id| state.runs().get(id));
+            let runs = runs.filter(|run| run.phase == phase && identity.may_see(&run.tenant));
+            runs.map(|run| run.id).collect()
+        })
+    });
+    let now_us = coordinator_driver::now_us();
+    // One read for each run, so that commands are applied in between.
+    let explain = |id: &RunId| {
+        app.driver.read(|state| {
+            let run = state.runs().get(id)?;
+            let waiting = explain::held(state, run, now_us);
+            let waiting = waiting.unwrap_or_else(|| explain::explain(state, run));
+            let summary = match waiting.tier {
+                Tier::NotWaiting => return None,
+                // Only a trial plan could promise the start, and that is too slow for a list.
+                Tier::NextPlan => "capacity is free, but runs ahead of it may take it".to_owned(),
+                _ => waiting.summary,
+            };
+            Some(QueuedRun {
+                run: run::run_view(state, &identity, run, now_us),
+                summary,
+                reasons: waiting.reasons,
+            })
+        })
+    };
+    let oldest = queued.iter().chain(&held).take(MAX_EXPLAINED);
+    Ok(Json(QueueSummary {
+        queued: queued.len() as u64,
+        held: held.len() as u64,
+        runs: oldest.filter_map(explain).collect(),
+    }))
+}

@@ -1,0 +1,291 @@
+//! Schedules, and the alerts of schedules and models.
+
+use super::convert::{run, spec};
+use crate::server::{ApiError, Call, IdempotencyKey, Identity, Owned};
+use axum::Json;
+use axum::extract::{Path, Query};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{ChangeSchedule, Command, ScheduleChange, SetSchedule};
+use coordinator_core::schedules::{Schedule, ScheduleEntry, ScheduleKey};
+use coordinator_core::state::State;
+use coordinator_services::cron::Calendar;
+use platform_proto::http::{
+    AlertList, AlertView, ScheduleChangeRequest, ScheduleEntryView, ScheduleList, ScheduleRequest,
+    ScheduleView,
+};
+use platform_spec::{LEADER, ScheduleName, TenantName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// What [`change`] can do.
+pub const ACTIONS: [&str; 4] = ["pause", "resume", "start", "take-over"];
+/// Coming times that a view shows.
+const NEXT_TIMES: usize = 3;
+
+/// Whose schedule.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TenantQuery {
+    /// Tenant of the schedule. Absent: the tenant of the caller.
+    tenant: Option<String>,
+}
+
+/// The error for a schedule of another tenant is the same as for one that does not exist.
+fn key_of(identity: &Identity, name: &str, query: &TenantQuery) -> Result<ScheduleKey, ApiError> {
+    let tenant = query.tenant.as_deref().map(TenantName::new).transpose()?;
+    let key = ScheduleKey {
+        tenant: tenant.unwrap_or_else(|| identity.tenant.clone()),
+        name: ScheduleName::new(name)?,
+    };
+    match identity.may_see(&key.tenant) {
+        true => Ok(key),
+        false => Err(key.unknown().into()),
+    }
+}
+
+fn require_own(
+    state: &State,
+    identity: &Identity,
+    key: &ScheduleKey,
+    schedule: &Schedule,
+) -> Result<(), ApiError> {
+    identity.require(Role::Member)?;
+    let owned = Owned {
+        name: format!("schedule {}", key.name),
+        user: &schedule.owner,
+        users_tenant: &schedule.owners_tenant,
+        tenant: &key.tenant,
+    };
+    identity.require_own(state, &owned)
+}
+
+fn view(
+    state: &State,
+    identity: &Identity,
+    key: &ScheduleKey,
+    schedule: &Schedule,
+) -> ScheduleView {
+    let calendar = Calendar::of(&schedule.triggers).ok();
+    let local = |at_us: u64| {
+        calendar
+            .as_ref()
+            .map(|one| one.local(at_us))
+            .unwrap_or_default()
+    };
+    let active = calendar.iter().filter(|_| schedule.paused.is_none());
+    let next_times = active
+        .flat_map(|one| one.after(coordinator_driver::now_us()))
+        .take(NEXT_TIMES);
+    let entry = |entry: &ScheduleEntry| ScheduleEntryView {
+        due_us: entry.due.at_us,
+        due: local(entry.due.at_us),
+        cause: entry.due.cause.clone(),
+        run: entry.run.as_ref().ok().map(ToString::to_string),
+        outcome: match &entry.run {
+            Ok(run) => state.runs().get(run).map_or("", run::run_state).to_owned(),
+            Err(why) => why.clone(),
+        },
+    };
+    let mut spec = spec::spec_to_http(&schedule.spec);
+    if !identity.role.includes(Role::Member) {
+        spec.environment.clear();
+    }
+    ScheduleView {
+        name: key.name.to_string(),
+        tenant: key.tenant.to_string(),
+        owner: schedule.owner.to_string(),
+        spec,
+        triggers: schedule.triggers.clone(),
+        paused: schedule.paused.as_ref().map(|pause| {
+            let by = if pause.by == LEADER {
+                "itself"
+            } else {
+                &pause.by
+            };
+            let reason = pause.reason.as_ref().map(|reason| format!(": {reason}"));
+            format!("by {by}{}", reason.unwrap_or_default())
+        }),
+        next_times: next_times.map(local).collect(),
+        current: schedule.current.map(|run| run.to_string()),
+        waiting: schedule.due.len(),
+        failures: schedule.failures,
+        last_check: schedule.check.run.map(|run| run.to_string()),
+        history: schedule.history.iter().rev().map(entry).collect(),
+    }
+}
+
+impl Call {
+    fn schedule(&self, key: &ScheduleKey) -> Result<Json<ScheduleView>, ApiError> {
+        self.app
+            .driver
+            .read(|state| Ok(Json(view(state, &self.identity, key, state.schedule(key)?))))
+    }
+
+    async fn change_schedule(
+        &self,
+        key: &ScheduleKey,
+        change: ScheduleChange,
+        once: IdempotencyKey,
+    ) -> Result<(), ApiError> {
+        let Self { app, identity } = self;
+        app.driver
+            .read(|state| require_own(state, identity, key, state.schedule(key)?))?;
+        let command = Command::ChangeSchedule(ChangeSchedule {
+            key: key.clone(),
+            change,
+        });
+        app.propose(identity, once.checked()?, command).await?;
+        Ok(())
+    }
+}
+
+/// GET /v1/schedules.
+pub async fn list(Call { app, identity }: Call) -> Json<ScheduleList> {
+    Json(app.driver.read(|state| {
+        let seen = state
+            .schedules()
+            .filter(|(key, _)| identity.may_see(&key.tenant));
+        ScheduleList {
+            schedules: seen
+                .map(|(key, one)| view(state, &identity, &key, one))
+                .collect(),
+        }
+    }))
+}
+
+/// GET /v1/schedules/{schedule}.
+pub async fn show(
+    call: Call,
+    Path(name): Path<String>,
+    Query(query): Query<TenantQuery>,
+) -> Result<Json<ScheduleView>, ApiError> {
+    call.schedule(&key_of(&call.identity, &name, &query)?)
+}
+
+/// PUT /v1/schedules/{schedule}.
+pub async fn set(
+    call: Call,
+    Path(name): Path<String>,
+    once: IdempotencyKey,
+    Json(request): Json<ScheduleRequest>,
+) -> Result<Json<ScheduleView>, ApiError> {
+    let Call { app, identity } = &call;
+    let spec = app.asked_spec(identity, request.spec)?;
+    let key = ScheduleKey {
+        tenant: spec
+            .tenant
+            .clone()
+            .unwrap_or_else(|| identity.tenant.clone()),
+        name: ScheduleName::new(&name)?,
+    };
+    app.driver.read(|state| match state.schedule(&key) {
+        Ok(known) => require_own(state, identity, &key, known),
+        Err(_) => Ok(()),
+    })?;
+    let calendar = Calendar::of(&request.triggers)?;
+    if let Some(cron) = &request.triggers.cron
+        && calendar
+            .after(coordinator_driver::now_us())
+            .next()
+            .is_none()
+    {
+        return Err(ApiError::invalid(format!(
+            "the time {:?} never comes",
+            cron.expression
+        )));
+    }
+    let command = SetSchedule {
+        key: key.clone(),
+        spec: Box::new(spec),
+        triggers: Box::new(request.triggers),
+        user: identity.user.clone(),
+        users_tenant: identity.tenant.clone(),
+        role: identity.role,
+    };
+    if request.dry_run {
+        return app.driver.read(|state| {
+            let schedule = command.admitted(state, coordinator_driver::now_us())?;
+            Ok(Json(view(state, identity, &key, &schedule)))
+        });
+    }
+    app.require_package(identity, &command.spec).await?;
+    app.propose(identity, once.checked()?, Command::SetSchedule(command))
+        .await?;
+    call.schedule(&key)
+}
+
+/// POST /v1/schedules/{schedule}/{action}.
+pub async fn change(
+    call: Call,
+    Path((name, action)): Path<(String, String)>,
+    Query(query): Query<TenantQuery>,
+    once: IdempotencyKey,
+    Json(request): Json<ScheduleChangeRequest>,
+) -> Result<Json<ScheduleView>, ApiError> {
+    let identity = &call.identity;
+    let key = key_of(identity, &name, &query)?;
+    let change = match action.as_str() {
+        "pause" => ScheduleChange::Pause {
+            reason: request.reason,
+        },
+        "resume" => ScheduleChange::Resume,
+        "start" => ScheduleChange::Start,
+        "take-over" => {
+            // The new owner has to be able to submit runs for the tenant.
+            identity.require(match identity.tenant == key.tenant {
+                true => Role::TenantAdmin,
+                false => Role::PlatformAdmin,
+            })?;
+            let (user, users_tenant) = (identity.user.clone(), identity.tenant.clone());
+            ScheduleChange::TakeOver { user, users_tenant }
+        }
+        other => {
+            return Err(
+                ApiError::not_found(format!("{other:?} is nothing to do with a schedule"))
+                    .allowed(ACTIONS.join(", ")),
+            );
+        }
+    };
+    call.change_schedule(&key, change, once).await?;
+    call.schedule(&key)
+}
+
+/// DELETE /v1/schedules/{schedule}.
+pub async fn remove(
+    call: Call,
+    Path(name): Path<String>,
+    Query(query): Query<TenantQuery>,
+    once: IdempotencyKey,
+) -> Result<Json<ScheduleView>, ApiError> {
+    let key = key_of(&call.identity, &name, &query)?;
+    let removed = call.schedule(&key)?;
+    call.change_schedule(&key, ScheduleChange::Remove, once)
+        .await?;
+    Ok(removed)
+}
+
+/// GET /v1/alerts.
+pub async fn alerts(Call { app, identity }: Call) -> Json<AlertList> {
+    let alerts = app
+        .driver
+        .read(|state| state.alerts(&|tenant| identity.may_see(tenant)));
+    let alerts = alerts.into_iter().map(|alert| AlertView {
+        hint: match (alert.kind, alert.tenant == identity.tenant) {
+            ("schedule", true) => format!("platform schedule show {}", alert.subject),
+            ("schedule", false) => format!(
+                "platform schedule show {} --tenant {}",
+                alert.subject, alert.tenant
+            ),
+            ("drift", _) => format!("platform deployments drift {}", alert.subject),
+            _ => format!("platform models lineage {}", alert.subject),
+        },
+        kind: alert.kind.to_owned(),
+        tenant: alert.tenant.to_string(),
+        subject: alert.subject,
+        owner: alert.owner.to_string(),
+        message: alert.words,
+    });
+    Json(AlertList {
+        alerts: alerts.collect(),
+    })
+}

@@ -1,0 +1,336 @@
+//! Filters, sorts and counts all runs as one list.
+//!
+//! The replicated state has the submitted runs, and the database has what scripts recorded. Neither can answer a query
+//! such as "failed runs with a low loss, by cost", so they are joined here. Filter and order are those of tracked runs.
+
+use super::arrays;
+use super::convert::run;
+use crate::server::{ApiError, App, Call, Identity, params};
+use crate::tracking::{handlers, permissions};
+use axum::Json;
+use coordinator_admission::workload::Parameter;
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::state::State;
+use coordinator_tracking::search::{
+    Candidate, Cell, Entity, Field, Filter, Grammar, Kind, Order, RUNS, RunSearch, compare,
+    plain_param,
+};
+use platform_proto::http::{FromBooks, RunMatch, RunMatches, RunSearchRequest};
+use platform_spec::RunId;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::LazyLock;
+
+const MAX_IDS: usize = 1_000;
+
+static ATTRIBUTES: LazyLock<Vec<(&str, &str, Kind)>> = LazyLock::new(|| {
+    let numbers = ["created", "duration", "gpus", "cost"].map(|name| (name, name, Kind::Number));
+    let tracked = RUNS.attributes.iter().copied();
+    let tracked = tracked.filter(|(name, ..)| *name != "created");
+    tracked
+        .chain([("state", "state", Kind::Text)])
+        .chain(numbers)
+        .collect()
+});
+
+/// A run as both stores know it. At least one of them does.
+struct Joined<'a> {
+    id: &'a str,
+    submitted: Option<&'a Run>,
+    tracked: Option<&'a Candidate<'a>>,
+    state: &'a str,
+    created_us: u64,
+    started_us: Option<u64>,
+    ended_us: Option<u64>,
+    now_us: u64,
+}
+
+impl<'a> Joined<'a> {
+    fn of_submitted(id: &'a str, run: &'a Run, now_us: u64) -> Self {
+        // The last start of a run that waits again says nothing about its duration.
+        let waits = matches!(run.phase, RunPhase::Queued | RunPhase::Held);
+        let attempt = run.last_attempt().filter(|_| !waits);
+        Self {
+            id,
+            submitted: Some(run),
+            tracked: None,
+            state: run::run_state(run),
+            created_us: run.submitted_us,
+            started_us: attempt.and_then(|attempt| attempt.started_us),
+            ended_us: match run.phase {
+                RunPhase::Ended { at_us, .. } => Some(at_us),
+                _ => None,
+            },
+            now_us,
+        }
+    }
+
+    fn of_tracked(app: &App, state: &'a State, tracked: &'a Candidate<'a>, now_us: u64) -> Self {
+        let summary = &tracked.summary;
+        if let Some(run) = submitted(state, &summary.run) {
+            return Self {
+                tracked: Some(tracked),
+                ..Self::of_submitted(&summary.run, run, now_us)
+            };
+        }
+        let (status, ended_us) = match handlers::end_of(app, state, &summary.run, &summary.status) {
+            Some((at_us, end)) if end.kind.is_success() => ("finished", Some(at_us)),
+            Some((at_us, _)) => ("failed", Some(at_us)),
+            None => (summary.status.as_str(), summary.ended_us),
+        };
+        Self {
+            id: &summary.run,
+            submitted: None,
+            tracked: Some(tracked),
+            state: status,
+            created_us: summary.started_us,
+            started_us: Some(summary.started_us).filter(|us| *us > 0),
+            ended_us,
+            now_us,
+        }
+    }
+
+    /// The name that lists show comes first.
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let submitted = self.submitted.map(|run| run.spec.name.as_str());
+        let tracked = self.tracked.map(|run| run.summary.name.as_str());
+        submitted
+            .into_iter()
+            .chain(tracked)
+            .filter(|name| !name.is_empty())
+    }
+
+    /// The state in the words of tracked runs.
+    fn status(&self) -> &str {
+        match self.state {
+            "held" | "queued" => "scheduled",
+            "assigned" | "preparing" | "stopping" => "running",
+            "succeeded" => "finished",
+            "cancelled" => "killed",
+            other => other,
+        }
+    }
+
+    /// A field that the replicated state has.
+    fn submitted_cell(&self, field: &Field) -> Option<Cell<'_>> {
+        let run = self.submitted?;
+        Some(match field {
+            Field::Attribute("user_id") => Cell::text(run.user.as_str()),
+            Field::Attribute("gpus") => Cell::Number(run.spec.gpu_milli() as f64 / 1e3),
+            Field::Attribute("cost") => {
+                let rows = run_ledger_rows(run, self.now_us);
+                let micro: f64 = rows.iter().map(|row| row.cost_micro() as f64).sum();
+                Cell::Number(micro / 1e6)
+            }
+            Field::Tag(key) => Cell::text(run.spec.tags.get(key)?),
+            Field::Param(key) => match run.element.as_ref()?.parameters.get(key)? {
+                Parameter::Flag(flag) => Cell::text(plain_param(&(*flag).into())),
+                other => Cell::text(other.as_str()),
+            },
+            _ => return None,
+        })
+    }
+}
+
+impl Entity for Joined<'_> {
+    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
+        let ms = |us: u64| Cell::Number((us / 1000) as f64);
+        let recorded = || self.tracked.and_then(|run| run.cell(field));
+        match field {
+            Field::Attribute("run_id") => Some(Cell::text(self.id)),
+            Field::Attribute("run_name") => {
+                Some(Cell::AnyOf(self.names().map(Into::into).collect()))
+            }
+            Field::Attribute("state") => Some(Cell::text(self.state)),
+            Field::Attribute("status") => Some(Cell::text(self.status().to_ascii_uppercase())),
+            Field::Attribute("created") => Some(ms(self.created_us)),
+            Field::Attribute("start_time") => self.started_us.map(ms),
+            Field::Attribute("end_time") => self.ended_us.map(ms),
+            Field::Attribute("duration") => {
+                let end_us = self.ended_us.unwrap_or(self.now_us);
+                Some(Cell::Number(
+                    end_us.saturating_sub(self.started_us?) as f64 / 1e6,
+                ))
+            }
+            // A script can override a parameter of its sweep, but not a cost tag.
+            Field::Param(_) => recorded().or_else(|| self.submitted_cell(field)),
+            _ => self.submitted_cell(field).or_else(recorded),
+        }
+    }
+}
+
+fn submitted<'a>(state: &'a State, id: &str) -> Option<&'a Run> {
+    state.runs().get(&id.parse::<RunId>().ok()?)
+}
+
+/// A matching run, reduced to its sort key so that all matches fit in memory.
+struct Hit {
+    id: String,
+    number: Option<RunId>,
+    key: Option<Cell<'static>>,
+}
+
+impl Entity for Hit {
+    fn cell(&self, _: &Field) -> Option<Cell<'_>> {
+        match self.key.as_ref()? {
+            Cell::Text(text) => Some(Cell::text(&**text)),
+            other => Some(other.clone()),
+        }
+    }
+}
+
+/// A validated request.
+struct Search {
+    /// The requested ids, which the database can look up.
+    scope: Filter,
+    array: Option<Range<RunId>>,
+    filter: Filter,
+    /// In lower case.
+    text: String,
+    order: Order,
+}
+
+impl Search {
+    fn new(
+        state: &State,
+        identity: &Identity,
+        request: RunSearchRequest,
+    ) -> Result<Self, ApiError> {
+        let grammar = Grammar {
+            attributes: ATTRIBUTES.as_slice(),
+            ..RUNS
+        };
+        if let Some(ids) = request.runs.as_ref().filter(|ids| ids.len() > MAX_IDS) {
+            let error = ApiError::invalid(format!("{} run ids are too many", ids.len()));
+            return Err(error.allowed(format!("at most {MAX_IDS}")));
+        }
+        let array = match &request.array {
+            Some(id) => Some(arrays::visible(state, identity, params::array_id(id)?)?.runs()),
+            None => None,
+        };
+        let filter = Filter::parse(&request.filter.unwrap_or_default(), &grammar);
+        let order = Order::parse(request.sort.as_deref().unwrap_or("created desc"), &grammar);
+        Ok(Self {
+            scope: request.runs.map(Filter::of_runs).unwrap_or_default(),
+            array,
+            filter: filter.map_err(ApiError::invalid)?,
+            text: request.text.unwrap_or_default().to_lowercase(),
+            order: order.map_err(ApiError::invalid)?,
+        })
+    }
+
+    fn hit(&self, run: &Joined<'_>) -> Option<Hit> {
+        let number = permissions::platform_run(run.id);
+        let has_run = |array: &Range<RunId>| number.is_some_and(|id| array.contains(&id));
+        let has_text = |name: &str| name.to_lowercase().contains(&self.text);
+        // Random ids contain almost any short text, so only their beginning and end count.
+        let is_id = self.text.len() >= 4
+            && (run.id.starts_with(&self.text) || run.id.ends_with(&self.text));
+        let matches = self.array.as_ref().is_none_or(has_run)
+            && (self.text.is_empty() || is_id || run.names().any(has_text))
+            && self.filter.holds(run);
+        matches.then(|| Hit {
+            id: run.id.to_owned(),
+            number,
+            key: run.cell(&self.order.field).and_then(|cell| match cell {
+                Cell::Number(number) => Some(Cell::Number(number)),
+                Cell::Text(text) => Some(Cell::text(text.into_owned())),
+                Cell::AnyOf(texts) => texts.first().map(|text| Cell::text(text.to_string())),
+            }),
+        })
+    }
+
+    /// All matches that the caller may see, in order.
+    async fn hits(
+        &self,
+        app: &App,
+        identity: &Identity,
+        now_us: u64,
+    ) -> Result<Vec<Hit>, ApiError> {
+        let fields: Vec<Field> = self
+            .filter
+            .fields()
+            .chain([&self.order.field])
+            .cloned()
+            .collect();
+        let mut hits: Vec<Hit> = Vec::new();
+        let mut visited: BTreeSet<RunId> = BTreeSet::new();
+        let visit = |batch: &[Candidate<'_>]| {
+            app.driver.read(|state| {
+                for tracked in batch {
+                    if permissions::sees(state, identity, &tracked.summary) {
+                        let mut run = Joined::of_tracked(app, state, tracked, now_us);
+                        run.submitted.take_if(|run| !identity.may_see(&run.tenant));
+                        visited.extend(run.submitted.map(|run| run.id));
+                        hits.extend(self.hit(&run));
+                    }
+                }
+            });
+        };
+        app.tracking
+            .scan(self.scope.clone(), &fields, visit)
+            .await?;
+        app.driver.read(|state| {
+            for run in state.runs().values().rev() {
+                if !visited.contains(&run.id) && identity.may_see(&run.tenant) {
+                    let id = run.id.to_string();
+                    let run = Joined::of_submitted(&id, run, now_us);
+                    if self.scope.holds(&run) {
+                        hits.extend(self.hit(&run));
+                    }
+                }
+            }
+        });
+        // The runs of an array are created at the same time. Other ties stay in the order of `GET /v1/tracking`.
+        if self.order.field == Field::Attribute("created") {
+            hits.sort_by_key(|hit| std::cmp::Reverse(hit.number));
+        }
+        hits.sort_by(|one, other| compare(std::slice::from_ref(&self.order), one, other));
+        Ok(hits)
+    }
+}
+
+/// POST /v1/search/runs. It is a POST because a thousand ids do not fit in a URL.
+pub async fn find(
+    Call { app, identity }: Call,
+    Json(request): Json<RunSearchRequest>,
+) -> Result<Json<FromBooks<RunMatches>>, ApiError> {
+    let limit = params::page_size(request.limit)?;
+    let search = app
+        .driver
+        .read(|state| Search::new(state, &identity, request))?;
+    let now_us = coordinator_driver::now_us();
+    let hits = Box::pin(search.hits(&app, &identity, now_us)).await?;
+    let total = hits.len() as u64;
+    let ids: Vec<String> = hits.into_iter().take(limit).map(|hit| hit.id).collect();
+    let mut recorded = HashMap::new();
+    if !ids.is_empty() {
+        let page = RunSearch {
+            filter: Filter::of_runs(ids.clone()),
+            limit,
+            with_details: true,
+            ..RunSearch::default()
+        };
+        for run in Box::pin(app.search_runs(&identity, &page, None))
+            .await?
+            .runs
+        {
+            recorded.insert(run.summary.run.clone(), handlers::tracked_view(run));
+        }
+    }
+    let runs = app.driver.read(|state| {
+        let runs = ids.iter().map(|id| RunMatch {
+            run: submitted(state, id)
+                .filter(|run| identity.may_see(&run.tenant))
+                .map(|run| run::run_view(state, &identity, run, now_us)),
+            tracked: recorded
+                .remove(id)
+                .map(|run| handlers::over_with_its_run(&app, state, run)),
+        });
+        // A run may have been deleted since the scan.
+        runs.filter(|one| one.run.is_some() || one.tracked.is_some())
+            .collect()
+    });
+    app.with_missing(0, RunMatches { runs, total }).await
+}

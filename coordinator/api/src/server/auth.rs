@@ -1,0 +1,258 @@
+//! Who is calling: every route but health wants a bearer token, known by its hash alone.
+
+use super::app::App;
+use super::error::ApiError;
+use super::identity::{Identity, name_of, run_of};
+use super::paths::{ROUTES, TRAFFIC};
+use axum::Extension;
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{ConnectInfo, FromRequestParts, Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, header, request::Parts};
+use axum::middleware::Next;
+use axum::response::Response;
+use bytes::Bytes;
+use coordinator_admission::policy::Role;
+use coordinator_core::state::State as Replicated;
+use coordinator_driver::Caller;
+use coordinator_services::credentials::run_tokens::speaker;
+use coordinator_services::credentials::secrets::hash_secret;
+use futures::{Stream, StreamExt as _};
+use platform_proto::http::{CONSOLE_HEADER, SESSION_COOKIE};
+use platform_spec::{ACTORS_LEVEL, TenantName, UserName, user_actor};
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+const ENDED: &str = "the token is unknown, expired or revoked";
+/// Between two looks whether a token still holds: many changes may come at once.
+const PAUSE: Duration = Duration::from_secs(1);
+/// One that expires changes nothing, and is asked about so often.
+const ASK_EVERY: Duration = Duration::from_secs(5);
+
+/// What nearly every route begins with: who calls, and what answers.
+#[derive(Clone)]
+pub struct Call {
+    /// The shared parts.
+    pub app: App,
+    /// Who calls.
+    pub identity: Identity,
+}
+
+impl FromRequestParts<App> for Call {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, ApiError> {
+        let identity = parts.extensions.get::<Identity>().cloned();
+        let identity = identity.ok_or_else(|| ApiError::internal("the route asks for no token"))?;
+        let app = app.clone();
+        Ok(Self { app, identity })
+    }
+}
+
+/// Finds the identity behind a secret: known, not revoked, not expired; or that of a live run.
+pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
+    // Coordinators of an older version compare an actor without its tenant.
+    let actor_of = |state: &Replicated, user: &UserName, tenant: &TenantName| {
+        if state.cluster().supports(ACTORS_LEVEL) {
+            user_actor(user, tenant)
+        } else {
+            format!("user:{user}")
+        }
+    };
+    if let Some((run, epoch)) = app.run_tokens.read(secret) {
+        return app.driver.read(|state| {
+            let speaker = speaker(state, run, epoch, now_us)?;
+            Some(Identity {
+                actor: actor_of(state, &speaker.user, &speaker.tenant),
+                user: speaker.user,
+                tenant: speaker.tenant,
+                role: speaker.role,
+                token: name_of(run, epoch),
+                below: BTreeSet::new(),
+            })
+        });
+    }
+    app.driver.read(|state| {
+        let token = state.tokens().get(&hash_secret(secret));
+        let token = token.filter(|token| state.is_valid(token, now_us))?;
+        app.token_uses.note(&token.id, now_us);
+        Some(Identity {
+            user: token.user.clone(),
+            tenant: token.tenant.clone(),
+            role: token.role,
+            token: token.id.clone(),
+            actor: actor_of(state, &token.user, &token.tenant),
+            below: match token.role {
+                Role::TenantAdmin => state.tenants().all_below(&token.tenant),
+                _ => BTreeSet::new(),
+            },
+        })
+    })
+}
+
+/// The role of the token with this id, while it holds.
+pub fn role_of(app: &App, token: &str) -> Option<Role> {
+    rights_of(app, token).map(|(_, role)| role)
+}
+
+/// Tenant and role of the token with this id, while it holds. Those of a sign-on change with its owner's groups.
+fn rights_of(app: &App, token: &str) -> Option<(TenantName, Role)> {
+    let now_us = coordinator_driver::now_us();
+    app.driver.read(|state| {
+        if let Some((run, epoch)) = run_of(token) {
+            return speaker(state, run, epoch, now_us)
+                .map(|speaker| (speaker.tenant, speaker.role));
+        }
+        let mut tokens = state.tokens().values();
+        let token = tokens.find(|known| known.id == token && state.is_valid(known, now_us));
+        token.map(|token| (token.tenant.clone(), token.role))
+    })
+}
+
+/// The secret of an `Authorization: Bearer` header.
+pub fn bearer(header: Option<&str>) -> Option<&str> {
+    let (scheme, secret) = header?.split_once(' ')?;
+    scheme
+        .eq_ignore_ascii_case("bearer")
+        .then_some(secret.trim())
+}
+
+/// The secret of a request: in its header, or in the cookie of a console's session.
+pub fn secret_of<'a>(method: &Method, headers: &'a HeaderMap) -> Option<&'a str> {
+    if let Some(value) = headers.get(header::AUTHORIZATION) {
+        return bearer(value.to_str().ok());
+    }
+    let changes_nothing = matches!(*method, Method::GET | Method::HEAD);
+    if !changes_nothing && !headers.contains_key(CONSOLE_HEADER) {
+        return None;
+    }
+    cookie_named(headers, SESSION_COOKIE)
+}
+
+/// The value of a cookie, unless it is empty.
+pub fn cookie_named<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str> {
+    let cookies = headers.get_all(header::COOKIE).iter();
+    let mut cookies = cookies
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(';'));
+    let secret = cookies.find_map(|cookie| {
+        let (name, value) = cookie.trim().split_once('=')?;
+        (name == wanted).then_some(value)
+    });
+    secret.filter(|secret| !secret.is_empty())
+}
+
+/// Middleware of all routes: whoever shows a token that holds keeps their connection, also where another coordinator is to
+/// answer.
+pub async fn greet(
+    State(app): State<App>,
+    caller: Option<Extension<ConnectInfo<Caller>>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if let Some(Extension(ConnectInfo(caller))) = caller
+        && !caller.standing.is_known()
+    {
+        let token = secret_of(request.method(), request.headers());
+        if token.is_some_and(|token| identify(&app, token, coordinator_driver::now_us()).is_some())
+        {
+            caller.standing.is_known_now();
+        }
+    }
+    next.run(request).await
+}
+
+fn unauthenticated(message: &str) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", message)
+        .allowed("Authorization: Bearer TOKEN")
+        .hint("log in with: platform login --url URL")
+}
+
+/// Returns once the caller's token holds no more: it was revoked, it has expired, its run has ended, or it has lost
+/// rights that it had.
+pub async fn until_token_ends(app: App, identity: Identity) {
+    let mut applied = app.driver.watch();
+    let is_as_before = |(tenant, role): (TenantName, Role)| {
+        role == Role::PlatformAdmin || tenant == identity.tenant && role.includes(identity.role)
+    };
+    while rights_of(&app, &identity.token).is_some_and(is_as_before) {
+        tokio::time::sleep(PAUSE).await;
+        let _ = tokio::time::timeout(ASK_EVERY, applied.changed()).await;
+    }
+}
+
+/// In an answer that says itself, in its own words, that the caller's token has ended.
+#[derive(Clone, Copy)]
+pub struct TellsOfTokensEnd;
+
+/// Middleware of every route but health. An answer that goes on ends with the token that asked for it.
+pub async fn authenticate(
+    State(app): State<App>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let secret = secret_of(request.method(), request.headers());
+    let Some(identity) =
+        secret.and_then(|secret| identify(&app, secret, coordinator_driver::now_us()))
+    else {
+        metrics::counter!("coordinator_unauthenticated_total").increment(1);
+        return Err(unauthenticated(if secret.is_some() {
+            ENDED
+        } else {
+            "no token was given"
+        }));
+    };
+    if identity.role == Role::Agent {
+        return Err(ApiError::forbidden(
+            "an agent's token opens an agent's session and nothing else",
+        ));
+    }
+    if identity.role == Role::Invitation {
+        return Err(ApiError::forbidden(
+            "an invitation is there to be accepted, and for nothing else",
+        )
+        .hint("platform login LINK"));
+    }
+    let path = request.uri().path();
+    let is_gateways = path.starts_with(ROUTES) || path == TRAFFIC;
+    if identity.role == Role::Gateway && !is_gateways {
+        return Err(ApiError::forbidden(
+            "a gateway's token asks where requests go and tells of them, and nothing else",
+        ));
+    }
+    let mut ended = Box::pin(until_token_ends(app, identity.clone()));
+    request.extensions_mut().insert(identity);
+    let response = if matches!(*request.method(), Method::GET | Method::HEAD) {
+        tokio::select! {
+            biased;
+            response = next.run(request) => response,
+            // It waited for news. A change is never left half-way.
+            () = &mut ended => return Err(unauthenticated(ENDED)),
+        }
+    } else {
+        next.run(request).await
+    };
+    let is_whole = response.body().size_hint().exact().is_some();
+    if is_whole || response.extensions().get::<TellsOfTokensEnd>().is_some() {
+        return Ok(response);
+    }
+    Ok(response.map(|body| Body::from_stream(cut_off(body, ended))))
+}
+
+/// A body that breaks off when its time is over: whoever reads it asks again, and is told why.
+fn cut_off(
+    body: Body,
+    over: impl Future<Output = ()> + Send + Unpin + 'static,
+) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    let pieces = body.into_data_stream();
+    futures::stream::try_unfold((pieces, over), |(mut pieces, mut over)| async move {
+        tokio::select! {
+            biased;
+            () = &mut over => Err(io::Error::other(ENDED)),
+            piece = pieces.next() => match piece.transpose() {
+                Ok(piece) => Ok(piece.map(|piece| (piece, (pieces, over)))),
+                Err(error) => Err(io::Error::other(error)),
+            },
+        }
+    })
+}

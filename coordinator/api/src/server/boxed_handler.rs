@@ -1,0 +1,32 @@
+//! Handlers by HTTP method, as in `axum::routing`, but behind one type.
+//!
+//! axum wraps each handler in services that are generic over it, and for each of their functions the compiler proves anew
+//! that the handler's future is `Send`. With over two hundred handlers that was more than half of this crate's compile time.
+
+use super::app::App;
+use axum::extract::{Request, State};
+use axum::handler::Handler;
+use axum::response::Response;
+use axum::routing::{MethodFilter, MethodRouter};
+use futures::future::BoxFuture;
+use std::sync::Arc;
+
+type Erased = Arc<dyn Fn(Request, App) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// Answers requests of this method. A GET answers HEAD, too.
+pub fn on<T>(method: MethodFilter, handler: impl Handler<T, App>) -> MethodRouter<App> {
+    let call = move |request, app| -> BoxFuture<'static, Response> {
+        Box::pin(handler.clone().call(request, app))
+    };
+    on_erased(method, Arc::new(call))
+}
+
+fn on_erased(method: MethodFilter, call: Erased) -> MethodRouter<App> {
+    axum::routing::on(method, move |State(app): State<App>, request: Request| {
+        call(request, app)
+    })
+}
+
+pub fn get<T>(handler: impl Handler<T, App>) -> MethodRouter<App> {
+    on(MethodFilter::GET, handler)
+}

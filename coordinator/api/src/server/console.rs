@@ -1,0 +1,124 @@
+//! The console's pages, from the program itself: no other host is asked for anything.
+
+use super::error::ApiError;
+use super::media_types::media_type;
+use axum::Router;
+use axum::extract::Path;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use include_dir::{Dir, include_dir};
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../console");
+/// By the path of each file, the hash of its content: browsers keep it until that changes.
+static TAGS: LazyLock<HashMap<String, HeaderValue>> = LazyLock::new(|| {
+    let mut tags = HashMap::new();
+    note(&FILES, &mut tags);
+    tags
+});
+
+fn note(folder: &Dir<'_>, tags: &mut HashMap<String, HeaderValue>) {
+    for file in folder.files() {
+        let tag = format!("\"{}\"", blake3::hash(file.contents()).to_hex());
+        if let Ok(tag) = HeaderValue::from_str(&tag) {
+            tags.insert(file.path().display().to_string(), tag);
+        }
+    }
+    for inner in folder.dirs() {
+        note(inner, tags);
+    }
+}
+
+/// Changes with any of the files. It is a part of the addresses that the first page names, so that browsers need not ask whether
+/// what they have is still good.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let mut tags: Vec<_> = TAGS.iter().collect();
+    tags.sort_unstable();
+    let mut hasher = blake3::Hasher::new();
+    for (path, tag) in tags {
+        hasher.update(path.as_bytes()).update(tag.as_bytes());
+    }
+    hasher.finalize().to_hex()[..16].to_owned()
+});
+static FIRST_PAGE: LazyLock<String> = LazyLock::new(|| {
+    let page = FILES.get_file("index.html");
+    let page = page.and_then(|page| page.contents_utf8());
+    page.unwrap_or_default()
+        .replace("/console/", &format!("/console/{}/", *VERSION))
+});
+
+/// Only the platform's own scripts run, and only the platform is asked. No page of others can show the console in a frame.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// Routes of the pages. Everybody may read them: what they show is asked for with a token.
+pub fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    Router::new()
+        .route(
+            "/",
+            get(async || {
+                let fixed = headers("index.html", "no-cache");
+                (fixed, FIRST_PAGE.as_str()).into_response()
+            }),
+        )
+        .route(
+            "/console/{*path}",
+            get(async |Path(path): Path<String>, headers: HeaderMap| file(&path, &headers)),
+        )
+}
+
+/// The page for a browser whose login through the provider has failed.
+pub fn failed_login(error: &ApiError) -> Response {
+    let text = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;");
+    let page = format!(
+        r#"<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Sign in · platform</title>
+<link rel="icon" href="/console/icon.svg">
+<script src="/console/theme.js"></script>
+<link rel="stylesheet" href="/console/styles/base.css">
+<link rel="stylesheet" href="/console/styles/parts.css">
+<main class="login">
+<h1 class="brand">You are not signed in</h1>
+<div class="message error" role="alert"><div><p>{}</p><p class="muted">{}</p></div></div>
+<a class="button" href="/">Back</a>
+</main>
+"#,
+        text(&error.body.message),
+        text(error.body.hint.as_deref().unwrap_or_default()),
+    );
+    (error.status, headers("index.html", "no-store"), page).into_response()
+}
+
+fn headers(path: &str, caching: &'static str) -> [(HeaderName, &'static str); 5] {
+    [
+        (header::CONTENT_TYPE, media_type(path)),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::CACHE_CONTROL, caching),
+    ]
+}
+
+fn file(path: &str, asked: &HeaderMap) -> Response {
+    let is_version = |part: &str| part.len() == VERSION.len() && !part.contains('.');
+    let (path, caching) = match path.split_once('/') {
+        Some((version, path)) if version == *VERSION => (path, "max-age=31536000, immutable"),
+        // A page that was opened before an upgrade finds the new files.
+        Some((version, path)) if is_version(version) => (path, "no-cache"),
+        _ => (path, "no-cache"),
+    };
+    let (Some(file), Some(tag)) = (FILES.get_file(path), TAGS.get(path)) else {
+        return (StatusCode::NOT_FOUND, "the console has no such file").into_response();
+    };
+    let fixed = headers(path, caching);
+    let tagged = [(header::ETAG, tag.clone())];
+    if asked.get(header::IF_NONE_MATCH) == Some(tag) {
+        return (StatusCode::NOT_MODIFIED, fixed, tagged).into_response();
+    }
+    (fixed, tagged, file.contents()).into_response()
+}

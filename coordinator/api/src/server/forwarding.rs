@@ -1,0 +1,246 @@
+//! Any coordinator may be asked: one that does not lead passes the call on to the one that does, and
+//! never redirects, for a redirected client drops its token. During an election new calls wait.
+//!
+//! What the leader answers it has confirmed with a majority after it was asked, so that a leader that
+//! was replaced without knowing it cannot serve an old truth.
+
+use super::error::ApiError;
+use super::paths::CLUSTER;
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use coordinator_driver::{Caller, DriverHandle};
+use coordinator_replica::Role;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use platform_proto::http::{ON_BEHALF_OF, PASSED_ON};
+use platform_transport::{Connector, Party, Subject};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// For so long a call waits for a leader. Elections take one second; whoever hears of none by then may be
+/// cut off from the others, and clients know them too.
+const LEADER_WITHIN: Duration = Duration::from_secs(2);
+/// A leader that can be reached at all takes a connection within this.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(1);
+/// A leader that does not answer a ping within this is connected to anew.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
+const NO_LEADER: &str = "no coordinator leads";
+/// Between two questions to a leader that was elected just now.
+const AGAIN_AFTER: Duration = Duration::from_millis(5);
+
+/// The way to the other coordinators.
+pub struct PassingOn {
+    driver: DriverHandle,
+    connector: Connector,
+    client: Client<Connector, Body>,
+}
+
+impl PassingOn {
+    /// By connections on which this coordinator proves itself.
+    pub fn new(driver: DriverHandle, connector: Connector) -> Self {
+        let connector = connector.within(CONNECTED_WITHIN);
+        let client = connected_by(&connector);
+        Self {
+            driver,
+            connector,
+            client,
+        }
+    }
+
+    /// An agent's session lasts, and so does a visit, whose reader may be slow; a connection carries two hundred
+    /// streams at most: each gets one of its own. Everything else shares one.
+    fn client_for(&self, request: &Request) -> Client<Connector, Body> {
+        if is_session(request) || is_visit(request) {
+            connected_by(&self.connector)
+        } else {
+            self.client.clone()
+        }
+    }
+}
+
+/// A leader whose machine is gone says nothing, and agents' sessions lead through here.
+fn connected_by(connector: &Connector) -> Client<Connector, Body> {
+    Client::builder(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .http2_keep_alive_interval(KEEP_ALIVE)
+        .http2_keep_alive_timeout(KEEP_ALIVE)
+        .http2_keep_alive_while_idle(true)
+        .build(connector.clone())
+}
+
+/// Whether an agent opens its session.
+fn is_session(request: &Request) -> bool {
+    is_grpc(request.headers()) && request.uri().path().ends_with("/Session")
+}
+
+/// Whether somebody goes into a run, or an agent leads them in.
+fn is_visit(request: &Request) -> bool {
+    let path = request.uri().path();
+    path.starts_with("/v1/runs/") && path.ends_with("/enter")
+        || is_grpc(request.headers()) && path.ends_with("/Visit")
+}
+
+/// Middleware of every route that needs the leader.
+pub async fn to_the_leader(
+    State(passing_on): State<Option<Arc<PassingOn>>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let Some(passing_on) = &passing_on else {
+        return next.run(request).await;
+    };
+    let is_read = is_read(&request);
+    // Without a leader any coordinator says whom it hears.
+    let is_status = is_read && request.uri().path() == CLUSTER;
+    let is_passed_on = request.headers().contains_key(PASSED_ON);
+    let deadline = Instant::now() + LEADER_WITHIN;
+    let mut role = passing_on.driver.watch_role();
+    loop {
+        let now = *role.borrow_and_update();
+        let pause = match now {
+            // What is answered from the state is confirmed first; changes prove the lead themselves.
+            Role::Leader if !is_read || passing_on.driver.linearize().await.is_ok() => {
+                return next.run(request).await;
+            }
+            Role::Leader => AGAIN_AFTER,
+            Role::Follower {
+                leader: Some(leader),
+            } if !is_passed_on => {
+                // What is stored by its content needs no leader.
+                let needs_leader = !is_blob(&request);
+                let passed = tokio::select! {
+                    passed = pass_on(passing_on, leader, &mut request) => passed,
+                    // It may never answer: whoever asks again, by the same key, is led to its heir.
+                    () = replaced(&mut role, leader), if needs_leader => {
+                        Err(format!("coordinator {leader} leads no more"))
+                    }
+                };
+                match passed {
+                    Ok(response) => return response,
+                    Err(why) if !is_status => return unavailable(&request, &why),
+                    // Soon this one knows that nobody leads.
+                    Err(_) => AGAIN_AFTER,
+                }
+            }
+            Role::Follower { .. } => LEADER_WITHIN,
+        };
+        let until = deadline.min(Instant::now() + pause);
+        if tokio::time::timeout_at(until, role.changed())
+            .await
+            .is_err()
+            && Instant::now() >= deadline
+        {
+            if is_status {
+                return next.run(request).await;
+            }
+            return unavailable(&request, NO_LEADER);
+        }
+    }
+}
+
+/// Whether a call is answered from the state, without a change that would prove who leads.
+fn is_read(request: &Request) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD)
+        || request.uri().path().starts_with("/v1/search/")
+        || is_grpc(request.headers()) && !is_session(request)
+}
+
+fn is_blob(request: &Request) -> bool {
+    let path = request.uri().path();
+    path.starts_with("/v1/blobs/") || path.ends_with("Blob")
+}
+
+/// Waits until somebody else leads. That nobody does, for a moment, says nothing of a call under way.
+async fn replaced(role: &mut watch::Receiver<Role>, leader: u64) {
+    let has_heir = |role: &Role| match role {
+        Role::Leader => true,
+        Role::Follower { leader: now } => now.is_some_and(|now| now != leader),
+    };
+    // A driver that has stopped has nothing to say of it.
+    if role.wait_for(has_heir).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+async fn pass_on(
+    passing_on: &PassingOn,
+    leader: u64,
+    request: &mut Request,
+) -> Result<Response, String> {
+    let address = passing_on
+        .driver
+        .read(|state| {
+            let coordinators = &state.cluster().coordinators;
+            coordinators.get(&leader).map(|one| one.address.clone())
+        })
+        .ok_or_else(|| format!("the address of coordinator {leader} is not known yet"))?;
+    let path = request
+        .uri()
+        .path_and_query()
+        .map_or("/", |path| path.as_str());
+    let uri: Uri = format!("https://{address}{path}")
+        .parse()
+        .map_err(|_| format!("{address}{path} is no address"))?;
+    let on_behalf_of = match subject(request.extensions().get(), request.headers()) {
+        Some(subject) if matches!(subject.party, Party::Agent(_)) => Some(subject.to_string()),
+        _ => None,
+    };
+    let client = passing_on.client_for(request);
+    let mut passed = http::Request::new(std::mem::take(request.body_mut()));
+    *passed.method_mut() = request.method().clone();
+    *passed.uri_mut() = uri;
+    *passed.headers_mut() = request.headers().clone();
+    let headers = passed.headers_mut();
+    for name in [header::HOST, header::CONNECTION, header::TRANSFER_ENCODING] {
+        headers.remove(name);
+    }
+    headers.insert(
+        HeaderName::from_static(PASSED_ON),
+        HeaderValue::from_static("1"),
+    );
+    headers.remove(ON_BEHALF_OF);
+    if let Some(value) = on_behalf_of.and_then(|uri| uri.parse().ok()) {
+        headers.insert(HeaderName::from_static(ON_BEHALF_OF), value);
+    }
+    let response = client
+        .request(passed)
+        .await
+        .map_err(|error| format!("coordinator {leader} does not answer: {error}"))?;
+    Ok(response.map(Body::new))
+}
+
+/// Whose certificate a call comes with: shown here, or to the coordinator that passed it on.
+pub fn subject(caller: Option<&ConnectInfo<Caller>>, headers: &HeaderMap) -> Option<Subject> {
+    let ConnectInfo(caller) = caller?;
+    let shown = caller.subject.as_deref()?;
+    let on_behalf_of = headers.get(ON_BEHALF_OF);
+    match (&shown.party, on_behalf_of) {
+        (Party::Coordinator(_), Some(uri)) => uri.to_str().ok()?.parse().ok(),
+        _ => Some(shown.clone()),
+    }
+}
+
+fn is_grpc(headers: &HeaderMap) -> bool {
+    headers
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+fn unavailable(request: &Request, why: &str) -> Response {
+    if is_grpc(request.headers()) {
+        return tonic::Status::unavailable(why).into_http();
+    }
+    let hint = match why {
+        NO_LEADER => "see which coordinators are heard, and how to go on: platform cluster status",
+        _ => "try again with the same idempotency key",
+    };
+    let mut response = ApiError::unavailable(why).hint(hint).into_response();
+    let headers = response.headers_mut();
+    headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    response
+}

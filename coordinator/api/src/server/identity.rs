@@ -1,0 +1,167 @@
+//! An authenticated caller, and the checks of their role, tenant and ownership.
+
+use super::error::ApiError;
+use coordinator_admission::policy::Role;
+use coordinator_core::arrays::Array;
+use coordinator_core::runs::Run;
+use coordinator_core::state::State as Replicated;
+use platform_spec::{Epoch, RunId, TenantName, UserName};
+use std::collections::BTreeSet;
+
+/// Administrators that a refusal names.
+const MOST_NAMED: usize = 3;
+
+/// Something that a user has submitted.
+pub struct Owned<'a> {
+    /// `run-17`.
+    pub name: String,
+    /// Who submitted it.
+    pub user: &'a UserName,
+    /// Their tenant.
+    pub users_tenant: &'a TenantName,
+    /// The tenant that it belongs to.
+    pub tenant: &'a TenantName,
+}
+
+impl<'a> From<&'a Run> for Owned<'a> {
+    fn from(run: &'a Run) -> Self {
+        Self {
+            name: run.id.to_string(),
+            user: &run.user,
+            users_tenant: run.users_tenant(),
+            tenant: &run.tenant,
+        }
+    }
+}
+
+impl<'a> From<&'a Array> for Owned<'a> {
+    fn from(array: &'a Array) -> Self {
+        Self {
+            name: array.id.to_string(),
+            user: &array.user,
+            users_tenant: array.users_tenant(),
+            tenant: &array.tenant,
+        }
+    }
+}
+
+/// The caller, as the token says.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    /// User.
+    pub user: UserName,
+    /// Tenant.
+    pub tenant: TenantName,
+    /// Role.
+    pub role: Role,
+    /// Id of the token.
+    pub token: String,
+    /// The actor of this caller's log entries.
+    pub(super) actor: String,
+    /// All tenants below its own, of who administers that.
+    pub below: BTreeSet<TenantName>,
+}
+
+impl Identity {
+    /// Whether no user of another tenant has or had the caller's name: what older versions recorded of a user without
+    /// the tenant is then theirs.
+    pub fn has_name_alone(&self, state: &Replicated) -> bool {
+        let mut namesakes = state.tokens().values();
+        namesakes.all(|token| token.user != self.user || token.tenant == self.tenant)
+    }
+
+    /// The run whose program calls, by the token that the platform gave it.
+    pub fn run(&self) -> Option<RunId> {
+        run_of(&self.token).map(|(run, _)| run)
+    }
+
+    /// The actor of this caller's log entries.
+    pub fn actor(&self) -> String {
+        self.actor.clone()
+    }
+
+    /// Refuses a caller whose role does not include `needed`.
+    pub fn require(&self, needed: Role) -> Result<(), ApiError> {
+        if self.role.includes(needed) {
+            Ok(())
+        } else {
+            Err(
+                ApiError::forbidden(format!("{} has the role {}", self.user, self.role.as_str()))
+                    .allowed(format!("role {} or above", needed.as_str()))
+                    .hint(
+                        "ask an administrator for a token with that role: platform tokens create",
+                    ),
+            )
+        }
+    }
+
+    /// Whether what this user of this tenant has submitted is the caller's own.
+    pub fn owns(&self, user: &UserName, tenant: &TenantName) -> bool {
+        self.user == *user && self.tenant == *tenant
+    }
+
+    /// Refuses a caller who neither submitted something nor administers the tenant that it belongs to.
+    pub fn require_own(&self, state: &Replicated, thing: &Owned<'_>) -> Result<(), ApiError> {
+        let Owned {
+            name,
+            user,
+            users_tenant,
+            tenant,
+        } = thing;
+        let administers = self.role.includes(Role::TenantAdmin) && self.may_see(tenant);
+        if administers || self.owns(user, users_tenant) {
+            return Ok(());
+        }
+        let now_us = coordinator_driver::now_us();
+        let mut administrators: Vec<&str> = state
+            .tokens()
+            .values()
+            .filter(|token| token.role == Role::TenantAdmin && token.tenant == **tenant)
+            .filter(|token| state.is_valid(token, now_us))
+            .map(|token| token.user.as_str())
+            .collect();
+        administrators.sort_unstable();
+        administrators.dedup();
+        administrators.truncate(MOST_NAMED);
+        let others = match administrators.as_slice() {
+            [] => "a platform administrator".to_owned(),
+            some => format!("an administrator of tenant {tenant}: {}", some.join(", ")),
+        };
+        Err(ApiError::forbidden(format!(
+            "{name} is {user}'s, and {} has the role {}",
+            self.user,
+            self.role.as_str()
+        ))
+        .allowed("its owner, or role tenant-admin and above")
+        .hint(format!("ask {user}, or {others}")))
+    }
+
+    /// Whether this caller may see what belongs to `tenant`.
+    pub fn may_see(&self, tenant: &TenantName) -> bool {
+        self.may_see_named(tenant.as_str())
+    }
+
+    /// [`may_see`](Self::may_see), by the name that the database has.
+    pub fn may_see_named(&self, tenant: &str) -> bool {
+        self.role.includes(Role::PlatformAdmin)
+            || self.tenant.as_str() == tenant
+            || self.below.contains(tenant)
+    }
+
+    /// The tenants whose reports this caller may read; `None`: every one's.
+    pub fn reads(&self) -> Option<BTreeSet<TenantName>> {
+        let own = self.below.iter().chain([&self.tenant]);
+        (!self.role.includes(Role::PlatformAdmin)).then(|| own.cloned().collect())
+    }
+}
+
+/// What stands for the id of a run's token.
+pub(crate) fn name_of(run: RunId, epoch: Epoch) -> String {
+    format!("{run}/{}", epoch.0)
+}
+
+/// The run and epoch of such a name.
+pub(crate) fn run_of(name: &str) -> Option<(RunId, Epoch)> {
+    let (run, epoch) = name.split_once('/')?;
+    Some((run.parse().ok()?, Epoch(epoch.parse().ok()?)))
+}

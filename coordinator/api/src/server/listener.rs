@@ -1,0 +1,221 @@
+//! The one port: clear text on loopback, TLS for a member of a cluster, and who is at the other end.
+//!
+//! Whoever has not shown who they are is a [`Stranger`] and may be told to leave, in a handshake, in the midst of a request's
+//! head or after it.
+
+use axum::extract::ConnectInfo;
+use axum::serve::Listener;
+use axum::{Extension, Router};
+use coordinator_driver::Caller;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use hyper_util::service::TowerToHyperService;
+use platform_transport::{Stranger, Strangers, Subject};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tower_layer::Layer as _;
+
+/// Connections that are through and wait to be served.
+const CONNECTIONS_WAITING: usize = 64;
+/// Holds one chunk of an upload. `axum::serve` cannot change the default of 16 KiB.
+const MAX_FRAME_BYTES: u32 = 2 << 20;
+/// Holds several chunks of an upload, so that its sender need not wait for each.
+const WINDOW_BYTES: u32 = 4 << 20;
+
+/// A connection, which ends when its caller has to leave.
+struct Connection {
+    stream: Stream,
+    standing: Arc<Stranger>,
+    /// Absent once the caller is known.
+    has_to_leave: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+}
+
+impl Connection {
+    fn new(stream: Stream, standing: &Arc<Stranger>) -> Self {
+        Self {
+            stream,
+            standing: Arc::clone(standing),
+            has_to_leave: Some(Box::pin(Arc::clone(standing).has_to_leave())),
+        }
+    }
+
+    /// Whether it has to end now; else whoever polls is woken when it has to.
+    fn has_to_end(&mut self, context: &mut Context<'_>) -> bool {
+        if self.standing.is_known() {
+            self.has_to_leave = None;
+        }
+        let has_to_leave = self.has_to_leave.as_mut();
+        has_to_leave.is_some_and(|leave| leave.as_mut().poll(context).is_ready())
+    }
+}
+
+/// In clear text or by TLS.
+enum Stream {
+    /// On loopback.
+    Plain(TcpStream),
+    /// Anywhere.
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+/// Serves HTTP/1.1 and HTTP/2, by TLS if there is an acceptor. After `shutdown` it finishes the requests in flight.
+pub async fn serve(
+    socket: TcpListener,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let (accepted, mut connections) = mpsc::channel(CONNECTIONS_WAITING);
+    tokio::spawn(accept(socket, tls, accepted));
+    // Builds the routes once, and not for each request.
+    let router: Router = router.with_state(());
+    let tasks = TaskTracker::new();
+    while let Some((connection, caller)) = shutdown
+        .run_until_cancelled(connections.recv())
+        .await
+        .flatten()
+    {
+        tasks.spawn(serve_connection(
+            connection,
+            caller,
+            router.clone(),
+            shutdown.clone(),
+        ));
+    }
+    drop(connections);
+    tasks.close();
+    tasks.wait().await;
+}
+
+async fn serve_connection(
+    connection: Connection,
+    caller: Caller,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let service = TowerToHyperService::new(Extension(ConnectInfo(caller)).layer(router));
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http2()
+        .enable_connect_protocol()
+        .max_frame_size(MAX_FRAME_BYTES)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES);
+    let mut serving =
+        std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(connection), service));
+    if shutdown
+        .run_until_cancelled(serving.as_mut())
+        .await
+        .is_none()
+    {
+        serving.as_mut().graceful_shutdown();
+        let _ = serving.await;
+    }
+}
+
+/// Ends when the receiver is dropped.
+async fn accept(
+    mut socket: TcpListener,
+    tls: Option<TlsAcceptor>,
+    through: mpsc::Sender<(Connection, Caller)>,
+) {
+    let strangers = Strangers::of_this_process();
+    loop {
+        let (stream, _) = tokio::select! {
+            accepted = Listener::accept(&mut socket) => accepted,
+            () = through.closed() => return,
+        };
+        // Small answers must not wait for more to send.
+        if let Err(error) = stream.set_nodelay(true) {
+            tracing::debug!(%error, "no TCP_NODELAY");
+        }
+        let standing = strangers.admit();
+        let Some(tls) = tls.clone() else {
+            let connection = Connection::new(Stream::Plain(stream), &standing);
+            let caller = Caller {
+                subject: None,
+                standing,
+            };
+            if through.send((connection, caller)).await.is_err() {
+                return;
+            }
+            continue;
+        };
+        let through = through.clone();
+        tokio::spawn(async move {
+            let shaken = tokio::select! {
+                shaken = tls.accept(stream) => shaken,
+                () = Arc::clone(&standing).has_to_leave() => return,
+            };
+            match shaken {
+                Ok(stream) => {
+                    let certificates = stream.get_ref().1.peer_certificates();
+                    let certificate = certificates.and_then(<[_]>::first);
+                    let subject = certificate.and_then(|der| Subject::of_certificate(der));
+                    // A machine of this cluster. Whether it still is one, whoever answers it finds out.
+                    if subject.is_some() {
+                        standing.is_known_now();
+                    }
+                    let connection = Connection::new(Stream::Tls(Box::new(stream)), &standing);
+                    let caller = Caller {
+                        subject: subject.map(Arc::new),
+                        standing,
+                    };
+                    let _ = through.send((connection, caller)).await;
+                }
+                Err(error) => tracing::debug!(%error, "no handshake"),
+            }
+        });
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.has_to_end(context) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        match &mut self.stream {
+            Stream::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            Stream::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.get_mut().stream {
+            Stream::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+            Stream::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.get_mut().stream {
+            Stream::Plain(stream) => Pin::new(stream).poll_flush(context),
+            Stream::Tls(stream) => Pin::new(stream).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.get_mut().stream {
+            Stream::Plain(stream) => Pin::new(stream).poll_shutdown(context),
+            Stream::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+        }
+    }
+}

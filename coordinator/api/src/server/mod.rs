@@ -1,0 +1,26 @@
+//! What the handlers of every feature build on: the listener, shared state, middleware, extractors and errors.
+
+mod app;
+pub(crate) mod auth;
+pub(crate) mod body_timeout;
+pub mod boxed_handler;
+pub(crate) mod console;
+pub(crate) mod error;
+pub mod forwarding;
+mod idempotency;
+mod identity;
+pub mod listener;
+pub mod login_tickets;
+pub mod media_types;
+pub(crate) mod params;
+pub(crate) mod paths;
+pub mod rejections;
+pub(crate) mod schema;
+pub mod session_codes;
+pub(crate) mod streaming;
+
+pub use app::{App, Parts};
+pub use auth::Call;
+pub use error::ApiError;
+pub use idempotency::IdempotencyKey;
+pub use identity::{Identity, Owned};

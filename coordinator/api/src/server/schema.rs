@@ -1,0 +1,209 @@
+//! What a handler takes and returns, read from its signature.
+
+use super::idempotency::LONGEST_KEY;
+use super::streaming::{JsonLines, NDJSON, Octets};
+use super::{ApiError, Call, IdempotencyKey};
+use axum::body::{Body, Bytes};
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::{Extension, Json};
+use platform_proto::http::IDEMPOTENCY_KEY;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
+
+/// A handler, by the types of its arguments.
+pub trait Described<Arguments> {
+    /// Adds what it takes and returns.
+    fn describe(types: &mut Types<'_>);
+}
+
+/// An argument of a handler.
+pub trait Argument {
+    /// Adds what it reads from a request. Most read nothing that a client sends on purpose.
+    fn describe(_: &mut Types<'_>) {}
+}
+
+/// What a handler returns.
+pub trait Answer {
+    /// Adds the response.
+    fn describe(types: &mut Types<'_>);
+}
+
+macro_rules! described {
+    ($($argument:ident)*) => {
+        impl<Handler, Returned, $($argument),*> Described<($($argument,)*)> for Handler
+        where
+            Handler: Fn($($argument),*) -> Returned,
+            Returned: Future<Output: Answer>,
+            $($argument: Argument),*
+        {
+            fn describe(types: &mut Types<'_>) {
+                $($argument::describe(types);)*
+                Returned::Output::describe(types);
+            }
+        }
+    };
+}
+described!();
+described!(A);
+described!(A B);
+described!(A B C);
+described!(A B C D);
+described!(A B C D E);
+
+impl<T> Argument for State<T> {}
+impl Argument for Call {}
+impl<T> Argument for Extension<T> {}
+impl<T> Argument for Option<Extension<T>> {}
+impl Argument for HeaderMap {}
+impl Argument for Method {}
+
+impl Argument for IdempotencyKey {
+    fn describe(types: &mut Types<'_>) {
+        types.parameters.push(json!({
+            "name": IDEMPOTENCY_KEY, "in": "header",
+            "description": "A random key of your choice. A request that is repeated with the same key is not done twice.",
+            "schema": {"type": "string", "minLength": 1, "maxLength": LONGEST_KEY},
+        }));
+    }
+}
+
+impl<T: JsonSchema> Argument for Path<T> {
+    fn describe(types: &mut Types<'_>) {
+        let schema = types.schema::<T>();
+        types.path = match &schema["prefixItems"] {
+            Value::Array(several) => several.clone(),
+            _ => vec![schema],
+        };
+    }
+}
+
+impl<T: JsonSchema> Argument for Query<T> {
+    fn describe(types: &mut Types<'_>) {
+        let schema = T::json_schema(types.schemas).to_value();
+        let required = schema["required"].as_array().cloned().unwrap_or_default();
+        let fields = schema["properties"].as_object().into_iter().flatten();
+        types.parameters.extend(fields.map(|(name, field)| {
+            let mut field = field.clone();
+            // A query has no null.
+            if let Value::Array(kinds) = &field["type"] {
+                field["type"] = kinds[0].clone();
+            }
+            let description = field
+                .as_object_mut()
+                .and_then(|field| field.remove("description"));
+            json!({
+                "name": name, "in": "query", "required": required.contains(&json!(name)),
+                "description": description, "schema": field,
+            })
+        }));
+    }
+}
+
+impl<T: JsonSchema> Argument for Json<T> {
+    fn describe(types: &mut Types<'_>) {
+        types.body = Some(json!({"application/json": {"schema": types.schema::<T>()}}));
+    }
+}
+
+fn octets() -> Value {
+    json!({"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}})
+}
+
+impl Argument for Body {
+    fn describe(types: &mut Types<'_>) {
+        types.body = Some(octets());
+    }
+}
+
+impl Argument for Bytes {
+    fn describe(types: &mut Types<'_>) {
+        types.body = Some(octets());
+    }
+}
+
+impl<T: Answer> Answer for Result<T, ApiError> {
+    fn describe(types: &mut Types<'_>) {
+        T::describe(types);
+    }
+}
+
+impl<T: JsonSchema> Answer for Json<T> {
+    fn describe(types: &mut Types<'_>) {
+        let content = json!({"application/json": {"schema": types.schema::<T>()}});
+        types.respond("200", "Done.", content);
+    }
+}
+
+impl<T: JsonSchema> Answer for JsonLines<T> {
+    fn describe(types: &mut Types<'_>) {
+        let content = json!({NDJSON: {"schema": types.schema::<T>()}});
+        types.respond("200", "JSON objects, each on a line of its own.", content);
+    }
+}
+
+impl Answer for Octets {
+    fn describe(types: &mut Types<'_>) {
+        types.respond("200", "Bytes.", octets());
+    }
+}
+
+impl Answer for String {
+    fn describe(types: &mut Types<'_>) {
+        let content = json!({"text/plain": {"schema": {"type": "string"}}});
+        types.respond("200", "Text.", content);
+    }
+}
+
+impl Answer for &'static str {
+    fn describe(types: &mut Types<'_>) {
+        String::describe(types);
+    }
+}
+
+impl Answer for () {
+    fn describe(types: &mut Types<'_>) {
+        types.respond("200", "Done. The response has no body.", Value::Null);
+    }
+}
+
+/// Of an upload, the only one to return its status.
+impl Answer for StatusCode {
+    fn describe(types: &mut Types<'_>) {
+        types.respond("201", "Stored.", Value::Null);
+        types.respond("200", "Stored before.", Value::Null);
+    }
+}
+
+/// What the handler of one operation takes and returns.
+pub struct Types<'a> {
+    pub schemas: &'a mut SchemaGenerator,
+    /// Of the parameters in the path, in their order.
+    pub path: Vec<Value>,
+    pub parameters: Vec<Value>,
+    pub body: Option<Value>,
+    pub responses: Map<String, Value>,
+}
+
+impl Types<'_> {
+    fn schema<T: JsonSchema>(&mut self) -> Value {
+        self.schemas.subschema_for::<T>().to_value()
+    }
+
+    /// Adds the response that sends a browser on.
+    pub(crate) fn redirect(&mut self) {
+        self.respond(
+            "303",
+            "The browser goes on to the address in `Location`.",
+            Value::Null,
+        );
+    }
+
+    pub fn respond(&mut self, status: &str, description: &str, content: Value) {
+        let mut response = json!({"description": description});
+        if !content.is_null() {
+            response["content"] = content;
+        }
+        self.responses.insert(status.to_owned(), response);
+    }
+}

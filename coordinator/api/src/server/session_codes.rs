@@ -1,0 +1,28 @@
+//! Single-use codes with which `platform open` starts a console session.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Long enough for a browser to open.
+pub(crate) const CODE_TTL: Duration = Duration::from_secs(60);
+
+/// Codes that begin sessions, with the tokens for which they stand. The leader alone knows them: one that it forgets is
+/// asked for again.
+#[derive(Default)]
+pub struct Codes(Mutex<HashMap<String, (String, Instant)>>);
+
+impl Codes {
+    pub(crate) fn keep(&self, code: String, secret: String) {
+        let now = Instant::now();
+        let mut codes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        codes.retain(|_, (_, until)| *until > now);
+        codes.insert(code, (secret, now + CODE_TTL));
+    }
+
+    pub(crate) fn take(&self, code: &str) -> Option<String> {
+        let mut codes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (secret, until) = codes.remove(code)?;
+        (until > Instant::now()).then_some(secret)
+    }
+}

@@ -1,0 +1,354 @@
+//! Deployments between the core's types and the HTTP types.
+
+use crate::server::ApiError;
+use crate::server::params::check_image;
+use coordinator_admission::releases::{Goal, ReleaseSpec, ServingOverrides, Threshold};
+use coordinator_core::deployments::{Approval, Deployment, Release, ReleasePhase};
+use coordinator_core::runs::RunPhase;
+use coordinator_core::state::State;
+use coordinator_scheduler::explain;
+use coordinator_scheduler::monitors::canary::{LEAST_REQUESTS, LONGEST_TRIAL_S, QUIET_FOR_S};
+use platform_proto::http::{
+    ApprovalView, DeploymentOverrides, DeploymentView, MetricGateView, ModelRoute, OverrideView,
+    ReleaseStepView, ReleaseView, ReplicaRoute, RouteTable, UsualStepView, VersionRoute,
+};
+use platform_spec::{ModelName, ServingPolicy};
+use std::collections::BTreeMap;
+
+/// Releases that say how long a phase usually takes.
+const LATELY: usize = 12;
+
+/// Defaults and limits of deployments, as a client sets them.
+pub fn checked_serving(policy: ServingPolicy) -> Result<ServingPolicy, ApiError> {
+    let mut images = policy.images.values();
+    images.try_for_each(|image| check_image(image))?;
+    Ok(policy)
+}
+
+/// Overrides that a client asks for.
+pub fn overrides_from_http(asked: DeploymentOverrides) -> Result<ServingOverrides, ApiError> {
+    Ok(ServingOverrides {
+        replicas: asked.replicas,
+        gpus: asked.gpus,
+        cpu_milli: asked.cpu_milli,
+        memory_mib: asked.memory_mib,
+        threshold: asked.metric.as_deref().map(threshold).transpose()?,
+    })
+}
+
+fn threshold(text: &str) -> Result<Threshold, ApiError> {
+    let refused = || {
+        ApiError::invalid(format!("{text:?} is no condition on a metric"))
+            .allowed("METRIC>=NUMBER or METRIC<=NUMBER, as in accuracy>=0.6, rmse<=3.5")
+    };
+    let (metric, at_least, bound) = match (text.split_once(">="), text.split_once("<=")) {
+        (Some((metric, bound)), None) => (metric, true, bound),
+        (None, Some((metric, bound))) => (metric, false, bound),
+        _ => return Err(refused()),
+    };
+    let (metric, bound) = (metric.trim(), bound.trim().parse::<f64>());
+    match bound {
+        Ok(bound) if bound.is_finite() && !metric.is_empty() => Ok(Threshold {
+            metric: metric.to_owned(),
+            at_least,
+            bound,
+        }),
+        _ => Err(refused()),
+    }
+}
+
+/// A deployment as clients read it; `gateway` is where people reach served models.
+pub fn deployment_view(
+    state: &State,
+    deployment: &Deployment,
+    gateway: Option<&str>,
+) -> DeploymentView {
+    let url = |rest: String| gateway.map(|gateway| format!("{gateway}/{}{rest}", deployment.model));
+    let releases = deployment.releases.iter().rev().map(|(version, release)| {
+        let ready = release
+            .runs
+            .iter()
+            .filter(|run| state.is_ready(**run))
+            .count();
+        let ready = u32::try_from(ready).unwrap_or(u32::MAX);
+        ReleaseView {
+            url: url(format!("/v{version}")).filter(|_| ready > 0 || is_asleep(release)),
+            weight_percent: deployment.weight_percent(*version),
+            ready,
+            ..release_view(state, &deployment.model, *version, release)
+        }
+    });
+    DeploymentView {
+        model: deployment.model.to_string(),
+        tenant: deployment.tenant.to_string(),
+        production: deployment.production,
+        url: url(String::new()).filter(|_| deployment.production.is_some()),
+        releases: releases.collect(),
+    }
+}
+
+/// A release as it would be, for a dry run.
+pub fn planned_view(spec: &ReleaseSpec, user: &str) -> ReleaseView {
+    let request = &spec.request;
+    ReleaseView {
+        version: request.version,
+        framework: request.framework.clone(),
+        state: "planned".to_owned(),
+        detail: None,
+        goal: goal(request.goal).to_owned(),
+        settled: true,
+        url: None,
+        weight_percent: 0,
+        shadow_percent: 0,
+        paused: false,
+        replicas: spec.replicas,
+        ready: 0,
+        runs: Vec::new(),
+        validation: None,
+        validation_started_us: None,
+        user: user.to_owned(),
+        requested_us: 0,
+        steps: Vec::new(),
+        gpus: spec.gpus,
+        cpu_milli: spec.cpu_milli,
+        memory_mib: spec.memory_mib,
+        image: spec.image.clone(),
+        metric: MetricGateView {
+            needed: spec.threshold.to_string(),
+            value: request.score.as_ref().map(|score| score.value),
+            measured: request.score.as_ref().map(|score| score.metric.clone()),
+        },
+        overrides: spec
+            .overrides
+            .iter()
+            .map(|one| OverrideView {
+                key: one.key.clone(),
+                before: one.before.clone(),
+                after: one.after.clone(),
+            })
+            .collect(),
+        reason: request.reason.clone(),
+        approval: None,
+        tags: request.tags.clone(),
+        drifted: Vec::new(),
+        usual: Vec::new(),
+    }
+}
+
+fn release_view(state: &State, model: &ModelName, version: u64, release: &Release) -> ReleaseView {
+    ReleaseView {
+        drifted: release.drifted.iter().cloned().collect(),
+        state: release.phase.as_str().to_owned(),
+        detail: detail(state, release),
+        goal: goal(release.goal).to_owned(),
+        settled: is_settled(release),
+        shadow_percent: release.shadow_percent,
+        paused: release.is_paused,
+        replicas: release.replicas,
+        runs: release.runs.iter().map(ToString::to_string).collect(),
+        validation: release.validation.map(|run| run.to_string()),
+        validation_started_us: release
+            .validation
+            .and_then(|run| state.runs().get(&run)?.last_attempt()?.started_us),
+        requested_us: release.steps.first().map_or(0, |step| step.at_us),
+        steps: release
+            .steps
+            .iter()
+            .map(|step| ReleaseStepView {
+                state: step.phase.as_str().to_owned(),
+                at_us: step.at_us,
+                canary_percent: (step.phase == ReleasePhase::Promoting)
+                    .then_some(step.canary_percent),
+            })
+            .collect(),
+        approval: release
+            .approval
+            .as_ref()
+            .map(|approval| approval_view(state, model, version, release, approval)),
+        usual: usual(state, &release.spec.request.framework),
+        memory_mib: release.replica().memory_mib,
+        ..planned_view(&release.spec, release.by.as_str())
+    }
+}
+
+fn goal(goal: Goal) -> &'static str {
+    match goal {
+        Goal::Staging => "staging",
+        Goal::Production => "production",
+    }
+}
+
+/// Whether nothing more happens by itself.
+fn is_settled(release: &Release) -> bool {
+    match release.phase {
+        ReleasePhase::Staged => release.goal == Goal::Staging || release.is_paused,
+        ReleasePhase::Promoting => release.is_paused,
+        ReleasePhase::AwaitingApproval
+        | ReleasePhase::Serving
+        | ReleasePhase::Retired
+        | ReleasePhase::Failed => true,
+        ReleasePhase::Validating | ReleasePhase::Starting | ReleasePhase::Retiring => false,
+    }
+}
+
+/// What a release does or waits for: in the words of the first of its runs that is not there yet.
+fn detail(state: &State, release: &Release) -> Option<String> {
+    if release.failure.is_some() {
+        return release.failure.clone();
+    }
+    if is_asleep(release) {
+        return Some("sleeps, as nobody asked for it lately; the next request wakes it".to_owned());
+    }
+    let runs = match release.phase {
+        ReleasePhase::Validating => release.validation.into_iter().collect(),
+        phase if phase.wants_replicas() => release.runs.clone(),
+        _ => return None,
+    };
+    let Some(waiting) = runs.iter().find(|run| !state.is_ready(**run)) else {
+        return (release.phase == ReleasePhase::Promoting && !release.is_paused).then(|| {
+            format!(
+                "until {LEAST_REQUESTS} requests can be compared with production's; goes on where nobody asks for {QUIET_FOR_S} s, \
+                 and after {} min at the latest",
+                LONGEST_TRIAL_S / 60
+            )
+        });
+    };
+    let run = state.runs().get(waiting)?;
+    match run.phase {
+        RunPhase::Queued => Some(format!(
+            "{waiting} waits: {}",
+            explain::explain(state, run).summary
+        )),
+        RunPhase::Active => run
+            .last_attempt()?
+            .members
+            .iter()
+            .find_map(|member| member.detail.clone()),
+        RunPhase::Held | RunPhase::Ended { .. } => None,
+    }
+}
+
+/// An approval as clients read it.
+pub fn approval_view(
+    state: &State,
+    model: &ModelName,
+    version: u64,
+    release: &Release,
+    approval: &Approval,
+) -> ApprovalView {
+    let said = approval.consent.as_ref();
+    let now_us = coordinator_driver::now_us().max(state.time_us());
+    ApprovalView {
+        model: model.to_string(),
+        version,
+        user: release.by.to_string(),
+        needed_for: approval.needed_for.clone(),
+        digest: approval.digest.clone(),
+        expires_us: approval.expires_us,
+        state: match said {
+            Some(said) if said.agrees => "approved",
+            Some(_) => "denied",
+            None if release.phase != ReleasePhase::AwaitingApproval => "withdrawn",
+            None if approval.expires_us <= now_us => "expired",
+            None => "awaited",
+        }
+        .to_owned(),
+        by: said.map(|said| said.by.to_string()),
+        reason: said.and_then(|said| said.reason.clone()),
+    }
+}
+
+/// How long the last releases of a framework took for each phase that ends by itself.
+fn usual(state: &State, framework: &str) -> Vec<UsualStepView> {
+    let mut took: BTreeMap<ReleasePhase, Vec<(u64, u64)>> = BTreeMap::new();
+    let releases = state
+        .deployments()
+        .values()
+        .flat_map(|deployment| deployment.releases.values())
+        .filter(|release| release.spec.request.framework == framework);
+    for release in releases {
+        for pair in release.steps.windows(2) {
+            let (step, next) = (pair[0], pair[1]);
+            if next.phase != ReleasePhase::Failed {
+                let lasted = next.at_us.saturating_sub(step.at_us);
+                took.entry(step.phase)
+                    .or_default()
+                    .push((next.at_us, lasted));
+            }
+        }
+    }
+    let mut usual = Vec::new();
+    for phase in [ReleasePhase::Validating, ReleasePhase::Starting] {
+        let Some(mut spans) = took.remove(&phase) else {
+            continue;
+        };
+        spans.sort_unstable();
+        let mut newest: Vec<u64> = spans
+            .iter()
+            .rev()
+            .take(LATELY)
+            .map(|(_, lasted)| *lasted)
+            .collect();
+        newest.sort_unstable();
+        usual.push(UsualStepView {
+            state: phase.as_str().to_owned(),
+            median_ms: newest[newest.len() / 2] / 1000,
+            count: u32::try_from(newest.len()).unwrap_or(u32::MAX),
+        });
+    }
+    usual
+}
+
+/// Whether it has no replica just because nobody asks.
+fn is_asleep(release: &Release) -> bool {
+    release.may_sleep() && release.replicas == 0
+}
+
+/// Where requests go, as the state says it now.
+pub fn route_table(state: &State) -> RouteTable {
+    let models = state.deployments().values().filter_map(|deployment| {
+        let versions: Vec<VersionRoute> = deployment
+            .releases
+            .iter()
+            .filter_map(|(version, release)| {
+                let replicas: Vec<ReplicaRoute> = release
+                    .runs
+                    .iter()
+                    .filter(|run| state.is_ready(**run))
+                    .filter_map(|run| replica(state, *run))
+                    .collect();
+                // Also while none of its replicas is there: requests then wait for the first.
+                let is_served = matches!(
+                    release.phase,
+                    ReleasePhase::Staged | ReleasePhase::Promoting | ReleasePhase::Serving
+                );
+                (is_served || !replicas.is_empty()).then(|| VersionRoute {
+                    version: *version,
+                    weight_percent: deployment.weight_percent(*version),
+                    canary: release.phase == ReleasePhase::Promoting,
+                    asleep: release.may_sleep() && replicas.is_empty(),
+                    shadow_percent: release.shadow_percent,
+                    stateful: release.spec.request.is_stateful,
+                    replicas,
+                })
+            })
+            .collect();
+        (!versions.is_empty()).then(|| ModelRoute {
+            model: deployment.model.to_string(),
+            tenant: deployment.tenant.to_string(),
+            versions,
+        })
+    });
+    RouteTable {
+        models: models.collect(),
+        index: state.routes_index(),
+    }
+}
+
+fn replica(state: &State, run: platform_spec::RunId) -> Option<ReplicaRoute> {
+    let attempt = state.runs().get(&run)?.last_attempt()?;
+    Some(ReplicaRoute {
+        id: format!("{run}-{}-0", attempt.number),
+        endpoint: attempt.members.first()?.endpoint.clone()?,
+    })
+}

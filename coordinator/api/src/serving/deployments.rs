@@ -1,0 +1,612 @@
+//! Deployments of registered models. Files, packages, metric and cost tags of a release come from what the server knows
+//! of the model, never from the client.
+
+use super::convert::{approval_view, deployment_view, overrides_from_http, planned_view};
+use crate::server::streaming::JsonLines;
+use crate::server::{ApiError, App, Call, IdempotencyKey, Identity, Owned};
+use crate::tracking::blobs::{address, list_of};
+use crate::tracking::permissions;
+use axum::Json;
+use axum::extract::{Path, Query};
+use bytes::Bytes;
+use coordinator_admission::policy::Role;
+use coordinator_admission::releases::scores::{flaw, judged_by};
+use coordinator_admission::releases::{
+    DeployRequest, Goal, MODEL_FOLDER, REQUIREMENTS_FILE, least_accuracy,
+};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::deployments::{Deployment, unknown_deployment};
+use coordinator_core::pipelines::{PIPELINE_TAG, STEP_TAG};
+use coordinator_core::runs::Run;
+use coordinator_core::state::State as Replicated;
+use coordinator_tracking::{ModelVersion, RegisteredModel, TrackedRun};
+use platform_proto::http::{
+    ApprovalList, ArtifactView, ConsentRequest, DeploymentChange, DeploymentList,
+    DeploymentRequest, DeploymentView, FromBooks, TrafficHistory, TrafficMinute,
+};
+use platform_spec::{INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PoolName, TenantName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// Packages that the model server needs: the extra `server` of the Python package.
+const SERVING_REQUIREMENTS: [&str; 4] = [
+    "numpy>=1.21",
+    "prometheus-client>=0.16,<1",
+    "starlette>=0.27,<2",
+    "uvicorn>=0.22,<1",
+];
+const HOUR_US: u64 = 3_600 * 1_000_000;
+/// A day of minutes for one version.
+const MOST_MINUTES: u32 = 1_440;
+/// What [`change`] can do.
+pub const CHANGES: [&str; 6] = ["scale", "shadow", "pause", "resume", "rollback", "stop"];
+/// Views waiting for a slow reader.
+const LINES_IN_FLIGHT: usize = 16;
+
+fn visible<'a>(
+    state: &'a Replicated,
+    identity: &Identity,
+    name: &str,
+) -> Result<&'a Deployment, ApiError> {
+    ModelName::new(name)
+        .ok()
+        .and_then(|name| state.deployments().get(&name))
+        .filter(|deployment| identity.may_see(&deployment.tenant))
+        .ok_or_else(|| unknown_deployment(name).into())
+}
+
+/// Refuses a caller who has not requested each of these releases and does not administer the tenant that serves them.
+fn require_own(
+    state: &Replicated,
+    identity: &Identity,
+    deployment: &Deployment,
+    versions: impl IntoIterator<Item = u64>,
+) -> Result<(), ApiError> {
+    let releases = &deployment.releases;
+    versions.into_iter().try_for_each(|version| {
+        let Some(release) = releases.get(&version) else {
+            return Ok(());
+        };
+        let home = release.home(&deployment.tenant);
+        let place = match deployment.production {
+            Some(production) if production == version => " in production",
+            _ => "",
+        };
+        let owned = Owned {
+            name: format!("{} v{version}{place}", deployment.model),
+            user: &release.by,
+            users_tenant: home.as_ref().unwrap_or(&deployment.tenant),
+            tenant: &deployment.tenant,
+        };
+        // A schedule that was taken over goes on replacing what it deployed for its former owner.
+        match identity.run() {
+            Some(run) if state.is_of_former_schedule(run, owned.user, owned.users_tenant) => Ok(()),
+            _ => identity.require_own(state, &owned),
+        }
+    })
+}
+
+/// The releases that change when a version goes into production: those in production or on their way there, and the
+/// staged release of the same version.
+fn replaced(deployment: &Deployment, version: u64) -> Vec<u64> {
+    let releases = deployment.releases.iter();
+    let changed = releases.filter(|(one, release)| {
+        !release.phase.is_over() && (release.goal == Goal::Production || **one == version)
+    });
+    changed.map(|(version, _)| *version).collect()
+}
+
+/// The release that a rollback ends: the canary, else the one in production. Without either: the previous one, which it
+/// restores.
+fn rolled_back(deployment: &Deployment) -> Option<u64> {
+    let mut releases = deployment.releases.iter();
+    let on_trial = releases.find(|(_, release)| release.is_on_trial());
+    let on_trial = on_trial.map(|(version, _)| *version);
+    on_trial.or(deployment.production).or(deployment.previous)
+}
+
+fn view(app: &App, identity: &Identity, name: &str) -> Result<DeploymentView, ApiError> {
+    let gateway = app.traffic.url();
+    app.driver.read(|state| {
+        let deployment = visible(state, identity, name)?;
+        Ok(deployment_view(state, deployment, gateway.as_deref()))
+    })
+}
+
+/// GET /v1/deployments.
+pub async fn list(Call { app, identity }: Call) -> Json<DeploymentList> {
+    let gateway = app.traffic.url();
+    Json(app.driver.read(|state| {
+        let seen = state
+            .deployments()
+            .values()
+            .filter(|deployment| identity.may_see(&deployment.tenant));
+        DeploymentList {
+            deployments: seen
+                .map(|deployment| deployment_view(state, deployment, gateway.as_deref()))
+                .collect(),
+        }
+    }))
+}
+
+/// GET /v1/deployments/{model}.
+pub async fn show(
+    Call { app, identity }: Call,
+    Path(model): Path<String>,
+) -> Result<Json<DeploymentView>, ApiError> {
+    view(&app, &identity, &model).map(Json)
+}
+
+/// Period of the report.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrafficQuery {
+    /// Start of the period. Absent: an hour before its end.
+    since_us: Option<u64>,
+    /// End of the period. Absent: now.
+    until_us: Option<u64>,
+}
+
+/// GET /v1/deployments/{model}/traffic.
+pub async fn traffic(
+    Call { app, identity }: Call,
+    Path(model): Path<String>,
+    Query(query): Query<TrafficQuery>,
+) -> Result<Json<FromBooks<TrafficHistory>>, ApiError> {
+    let model = app.driver.read(|state| {
+        let deployment = visible(state, &identity, &model)?;
+        Ok::<_, ApiError>(deployment.model.clone())
+    })?;
+    let until_us = query.until_us.unwrap_or_else(coordinator_driver::now_us);
+    let since_us = query.since_us.unwrap_or(until_us.saturating_sub(HOUR_US));
+    let rows = app
+        .tracking
+        .traffic(&model, since_us, until_us, MOST_MINUTES)
+        .await?;
+    let minutes = rows.into_iter().map(|row| TrafficMinute {
+        version: row.version,
+        from_us: row.from_us,
+        until_us: row.until_us,
+        requests: row.requests,
+        errors: row.errors,
+        p50_ms: row.p50_us as f64 / 1000.0,
+        p99_ms: row.p99_us as f64 / 1000.0,
+    });
+    let minutes = minutes.collect();
+    app.with_missing(since_us, TrafficHistory { minutes }).await
+}
+
+/// GET /v1/deployments/{model}/watch. Sends a line after each change.
+pub async fn watch(
+    Call { app, identity }: Call,
+    Path(model): Path<String>,
+) -> Result<JsonLines<DeploymentView>, ApiError> {
+    view(&app, &identity, &model)?;
+    Ok(JsonLines::new(LINES_IN_FLIGHT, move |lines| async move {
+        let mut applied = app.driver.watch();
+        let mut last = None;
+        loop {
+            applied.borrow_and_update();
+            let now = view(&app, &identity, &model)?;
+            if last.as_ref() != Some(&now) {
+                if !lines.send_json(&now).await? {
+                    return Ok(());
+                }
+                last = Some(now);
+            }
+            tokio::select! {
+                changed = applied.changed() => {
+                    changed.map_err(|_| ApiError::unavailable("the coordinator is stopping"))?;
+                }
+                () = lines.closed() => return Ok(()),
+            }
+        }
+    }))
+}
+
+/// POST /v1/deployments.
+pub async fn deploy(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<DeploymentRequest>,
+) -> Result<Json<DeploymentView>, ApiError> {
+    identity.require(Role::Member)?;
+    let dry_run = request.dry_run;
+    let model = ModelName::new(&request.model)?;
+    let (registered, version) = find(&app, &request.model, request.version).await?;
+    let trained = app.tracking.run(&version.run).await?;
+    let tenant = owner(&app, &identity, &registered, trained.as_ref())?;
+    let files = Files::of(&version);
+    let asked = complete(&app, request, &version, trained.as_ref(), &files)?;
+    app.driver.read(|state| {
+        let known = state.deployments().get(&model);
+        let known = known.filter(|known| known.tenant == tenant && asked.goal == Goal::Production);
+        known.map_or(Ok(()), |known| {
+            require_own(state, &identity, known, replaced(known, asked.version))
+        })
+    })?;
+    if dry_run {
+        let serving = view(&app, &identity, model.as_str()).ok();
+        return app.driver.read(|state| {
+            let admitted = state.admit_release(&asked, &tenant, identity.role)?;
+            let mut release = planned_view(&admitted.spec, identity.user.as_str());
+            let mut notes = admitted.warnings;
+            let needs = admitted.needs_approval.iter();
+            notes.extend(needs.map(|why| format!("a second person has to agree: {why}")));
+            release.detail = (!notes.is_empty()).then(|| notes.join("; "));
+            Ok(Json(DeploymentView {
+                model: model.to_string(),
+                tenant: tenant.to_string(),
+                production: serving.as_ref().and_then(|serving| serving.production),
+                url: serving.and_then(|serving| serving.url),
+                releases: vec![release],
+            }))
+        });
+    }
+    files.store(&app).await?;
+    let command = Command::Deploy(commands::Deploy {
+        request: Box::new(asked),
+        tenant,
+        user: identity.user.clone(),
+        role: identity.role,
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    tracing::info!(%model, version = version.version, user = %identity.user, "deployed");
+    view(&app, &identity, model.as_str()).map(Json)
+}
+
+/// A registered model and one of its versions: the newest, unless one is named.
+pub async fn find(
+    app: &App,
+    name: &str,
+    version: Option<u64>,
+) -> Result<(RegisteredModel, ModelVersion), ApiError> {
+    let Some(registered) = app.tracking.model(name).await? else {
+        let unknown = ApiError::not_found(format!("model {name:?} is not registered")).hint(
+            "register it where you train: run.register_model(model, NAME); see what is with: platform models list",
+        );
+        return Err(app.not_in_books(unknown).await);
+    };
+    let found = match version {
+        None => registered.versions.last(),
+        Some(version) => registered
+            .versions
+            .iter()
+            .find(|one| one.version == version),
+    };
+    let Some(version) = found.cloned() else {
+        let newest = registered.versions.last().map_or(0, |one| one.version);
+        return Err(
+            ApiError::not_found(format!("{name} has no version {}", version.unwrap_or(0)))
+                .allowed(format!("1 to {newest}"))
+                .hint(format!("see them with: platform models show {name}")),
+        );
+    };
+    Ok((registered, version))
+}
+
+/// The tenant that serves a model: the one that has registered it.
+pub fn owner(
+    app: &App,
+    identity: &Identity,
+    registered: &RegisteredModel,
+    trained: Option<&TrackedRun>,
+) -> Result<TenantName, ApiError> {
+    let tenant = if registered.tenant.is_empty() {
+        let sees = |run: &TrackedRun| {
+            let see = |state: &Replicated| permissions::sees(state, identity, &run.summary);
+            app.driver.read(see)
+        };
+        if trained.is_some_and(sees) {
+            return Ok(identity.tenant.clone());
+        }
+        "another tenant".to_owned()
+    } else {
+        let tenant = TenantName::new(&registered.tenant)?;
+        if identity.may_see(&tenant) {
+            return Ok(tenant);
+        }
+        format!("tenant {tenant}")
+    };
+    Err(
+        ApiError::forbidden(format!("{} belongs to {tenant}", registered.name))
+            .allowed("models of your own tenant")
+            .hint("register it under a name of your own"),
+    )
+}
+
+/// Completes a client's request with what the server knows of the model.
+fn complete(
+    app: &App,
+    request: DeploymentRequest,
+    version: &ModelVersion,
+    trained: Option<&TrackedRun>,
+    files: &Files,
+) -> Result<DeployRequest, ApiError> {
+    let overrides = overrides_from_http(request.overrides)?;
+    let model = ModelName::new(&request.model)?;
+    let (source_sha256, mut tags, threshold) = app.driver.read(|state| {
+        // A promotion inherits the overrides of the staged release, so it needs that metric's value.
+        let deployment = state.deployments().get(&model);
+        let staged = deployment
+            .and_then(|deployment| deployment.releases.get(&version.version))
+            .filter(|release| !release.phase.is_over() && overrides == Default::default());
+        let effective = staged.map_or(&overrides, |release| &release.spec.request.overrides);
+        let threshold = effective.threshold.clone();
+        let threshold = threshold.unwrap_or_else(|| least_accuracy(&state.policy().serving));
+        let run = permissions::platform_run(&version.run).and_then(|id| state.runs().get(&id));
+        let charged = |run: &Run| (run.spec.source_sha256.clone(), run.spec.tags.clone());
+        let mut known = run.map(charged).unwrap_or_default();
+        if run.is_some_and(|run| state.pipelines().steps.contains_key(&run.id)) {
+            // Serving is no part of what a pipeline or its step costs.
+            known
+                .1
+                .retain(|key, _| key != PIPELINE_TAG && key != STEP_TAG);
+        }
+        // Trained outside the platform: copy only the required cost tags from the tracked run.
+        let required = state.policy().required_tags.keys();
+        let told = trained.map(|run| &run.summary.tags);
+        let mut tags: BTreeMap<String, String> = required
+            .filter_map(|key| Some((key.clone(), told?.get(key)?.clone())))
+            .collect();
+        tags.extend(known.1);
+        (known.0, tags, threshold)
+    });
+    let score = trained.and_then(|trained| {
+        let metrics = trained.metrics.iter();
+        let metrics = metrics.map(|(name, latest)| (name.as_str(), latest.point.value));
+        let mut score = judged_by(&threshold, metrics.clone())?;
+        score.flaw = flaw(metrics).filter(|_| app.supports(INTEGRITY_LEVEL));
+        Some(score)
+    });
+    tags.extend(request.tags);
+    Ok(DeployRequest {
+        model,
+        version: version.version,
+        framework: version.framework.clone(),
+        files_sha256: files.list_sha256.clone(),
+        source_sha256,
+        score,
+        goal: if request.production {
+            Goal::Production
+        } else {
+            Goal::Staging
+        },
+        pool: request.pool.as_deref().map(PoolName::new).transpose()?,
+        tags,
+        is_stateful: request.stateful,
+        bypass_pipeline: request.bypass_pipeline,
+        awaits_measure: !request.bypass_pipeline
+            && overrides.memory_mib.is_none()
+            && app.supports(MEASURED_LEVEL),
+        overrides,
+        reason: request.reason,
+    })
+}
+
+/// Files of a replica: the model, and the requirements of its environment.
+struct Files {
+    requirements: Bytes,
+    list: Bytes,
+    list_sha256: String,
+}
+
+impl Files {
+    fn of(version: &ModelVersion) -> Self {
+        let requirements = Bytes::from(requirements(&version.manifest));
+        let mut files: Vec<ArtifactView> = version
+            .files
+            .iter()
+            .map(|file| ArtifactView {
+                path: format!("{MODEL_FOLDER}/{}", file.path),
+                sha256: file.sha256.clone(),
+                size_bytes: file.size_bytes,
+            })
+            .collect();
+        files.push(ArtifactView {
+            path: REQUIREMENTS_FILE.to_owned(),
+            sha256: address(&requirements),
+            size_bytes: requirements.len() as u64,
+        });
+        let list = list_of(files);
+        Self {
+            list_sha256: address(&list),
+            requirements,
+            list,
+        }
+    }
+
+    async fn store(&self, app: &App) -> Result<(), ApiError> {
+        app.store_small(&self.requirements).await?;
+        app.store_small(&self.list).await?;
+        Ok(())
+    }
+}
+
+/// The requirements file: packages that the manifest of the model names, and those of the model server.
+fn requirements(manifest: &serde_json::Value) -> String {
+    let named = manifest["requirements"].as_array().into_iter().flatten();
+    let mut lines: Vec<&str> = named.filter_map(serde_json::Value::as_str).collect();
+    let known: Vec<String> = lines.iter().map(|line| package(line)).collect();
+    // For packages that the model names, keep the version with which it was trained.
+    lines.extend(
+        SERVING_REQUIREMENTS
+            .iter()
+            .filter(|line| !known.contains(&package(line))),
+    );
+    lines.sort_unstable();
+    lines.iter().map(|line| format!("{line}\n")).collect()
+}
+
+/// Name of the package in a line of a requirements file, normalised as PEP 503 says.
+fn package(line: &str) -> String {
+    let is_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    let name = line.trim().split(|letter| !is_name(letter)).next();
+    name.unwrap_or_default()
+        .replace(['_', '.'], "-")
+        .to_lowercase()
+}
+
+/// POST /v1/deployments/{model}/{change}.
+pub async fn change(
+    Call { app, identity }: Call,
+    Path((name, what)): Path<(String, String)>,
+    key: IdempotencyKey,
+    Json(request): Json<DeploymentChange>,
+) -> Result<Json<DeploymentView>, ApiError> {
+    identity.require(Role::Member)?;
+    let (model, served) = app.driver.read(|state| {
+        let deployment = visible(state, &identity, &name)?;
+        let newest = deployment
+            .releases
+            .iter()
+            .rev()
+            .find(|(_, release)| !release.phase.is_over())
+            .map(|(version, _)| *version);
+        Ok::<_, ApiError>((deployment.model.clone(), deployment.production.or(newest)))
+    })?;
+    let version = request.version.or(served);
+    let one = || version.ok_or_else(|| ApiError::from(unknown_deployment(model.as_str())));
+    let command = match what.as_str() {
+        "scale" => Command::Scale(commands::Scale {
+            version: one()?,
+            replicas: request.replicas.ok_or_else(|| {
+                ApiError::invalid("how many replicas is not said").allowed("replicas: 1 or more")
+            })?,
+            reason: request.reason,
+            model,
+        }),
+        "shadow" => Command::Shadow(commands::Shadow {
+            version: request.version.ok_or_else(|| {
+                ApiError::invalid("which version sees copies is not said")
+                    .allowed("version: one that is staged")
+            })?,
+            percent: request.percent.unwrap_or(100),
+            model,
+        }),
+        "pause" | "resume" => {
+            // The release that is being rolled out, not the one in production.
+            let on_trial = app.driver.read(|state| {
+                let releases = &state.deployments().get(&model)?.releases;
+                let mut moving = releases.iter().rev().filter(|(_, release)| {
+                    !release.phase.is_over()
+                        && release.phase != coordinator_core::deployments::ReleasePhase::Serving
+                });
+                moving.next().map(|(version, _)| *version)
+            });
+            Command::Pause(commands::Pause {
+                version: request.version.or(on_trial).map_or_else(one, Ok)?,
+                is_paused: what == "pause",
+                model,
+            })
+        }
+        "rollback" => Command::RollBack(commands::RollBack {
+            reason: request.reason.unwrap_or_default(),
+            model,
+        }),
+        "stop" => Command::StopServing(commands::StopServing {
+            version: request.version,
+            reason: request.reason,
+            model,
+        }),
+        other => {
+            return Err(ApiError::not_found(format!(
+                "{other:?} is nothing to do with a deployment"
+            ))
+            .allowed(CHANGES.join(", ")));
+        }
+    };
+    app.driver.read(|state| {
+        let deployment = visible(state, &identity, &name)?;
+        let releases = deployment.releases.iter();
+        let served = releases.filter(|(_, release)| !release.phase.is_over());
+        let changed: Vec<u64> = match &command {
+            Command::Scale(commands::Scale { version, .. })
+            | Command::Shadow(commands::Shadow { version, .. })
+            | Command::Pause(commands::Pause { version, .. })
+            | Command::StopServing(commands::StopServing {
+                version: Some(version),
+                ..
+            }) => vec![*version],
+            Command::RollBack(_) => rolled_back(deployment).into_iter().collect(),
+            _ => served.map(|(version, _)| *version).collect(),
+        };
+        require_own(state, &identity, deployment, changed)
+    })?;
+    if !request.dry_run {
+        app.propose(&identity, key.checked()?, command).await?;
+    }
+    view(&app, &identity, &name).map(Json)
+}
+
+/// GET /v1/approvals. Open requests first, then the newest.
+pub async fn approvals(Call { app, identity }: Call) -> Json<ApprovalList> {
+    let mut approvals: Vec<_> = app.driver.read(|state| {
+        let seen = state
+            .deployments()
+            .values()
+            .filter(|deployment| identity.may_see(&deployment.tenant));
+        seen.flat_map(|deployment| {
+            deployment.releases.iter().filter_map(|(version, release)| {
+                let approval = release.approval.as_ref()?;
+                Some(approval_view(
+                    state,
+                    &deployment.model,
+                    *version,
+                    release,
+                    approval,
+                ))
+            })
+        })
+        .collect()
+    });
+    approvals.sort_by_key(|one| (one.state != "awaited", std::cmp::Reverse(one.expires_us)));
+    Json(ApprovalList { approvals })
+}
+
+/// POST /v1/approvals/{model}/{version}.
+pub async fn consent(
+    Call { app, identity }: Call,
+    Path((name, version)): Path<(String, u64)>,
+    key: IdempotencyKey,
+    Json(request): Json<ConsentRequest>,
+) -> Result<Json<DeploymentView>, ApiError> {
+    identity.require(Role::TenantAdmin)?;
+    let model = app.driver.read(|state| {
+        visible(state, &identity, &name).map(|deployment| deployment.model.clone())
+    })?;
+    let command = Command::Consent(commands::Consent {
+        model,
+        version,
+        digest: request.digest,
+        agrees: request.agrees,
+        reason: request.reason,
+        user: identity.user.clone(),
+        token: identity.token.clone(),
+    });
+    app.propose(&identity, key.checked()?, command).await?;
+    view(&app, &identity, &name).map(Json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_model_names_keeps_its_version_and_the_rest_is_added() {
+        let manifest = serde_json::json!({
+            "requirements": ["numpy==2.1.0; python_version >= \"3.11\"", "Prometheus_Client", "scikit-learn==1.6.0"]
+        });
+        let lines = requirements(&manifest);
+        assert_eq!(
+            lines,
+            "Prometheus_Client\nnumpy==2.1.0; python_version >= \"3.11\"\nscikit-learn==1.6.0\n\
+             starlette>=0.27,<2\nuvicorn>=0.22,<1\n"
+        );
+        assert_eq!(
+            requirements(&serde_json::Value::Null).lines().count(),
+            SERVING_REQUIREMENTS.len()
+        );
+    }
+}

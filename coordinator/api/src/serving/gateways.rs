@@ -1,0 +1,95 @@
+//! Operations of gateways: they read where requests to models go, and report what they have served.
+
+use super::convert::route_table;
+use crate::server::{ApiError, Call};
+use axum::Json;
+use axum::extract::{Path, Query};
+use coordinator_admission::policy::Role;
+use platform_proto::http::{
+    REPLICA_END_WAIT_MS, ROUTES_WAIT_MS, ReplicaEnd, RouteTable, TrafficReport,
+};
+use platform_spec::RunId;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::time::Duration;
+
+/// The table that a gateway has.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RoutesQuery {
+    /// `index` of the table that the gateway has.
+    after: Option<u64>,
+}
+
+/// GET /v1/routes?after=.
+pub async fn routes(
+    Call { app, identity }: Call,
+    Query(query): Query<RoutesQuery>,
+) -> Result<Json<RouteTable>, ApiError> {
+    identity.require(Role::Gateway)?;
+    let mut applied = app.driver.watch();
+    let news = async {
+        loop {
+            applied.borrow_and_update();
+            let index = app.driver.read(|state| state.routes_index());
+            // Any other index is news, also a lower one: the cluster may have been restored from a backup.
+            if query.after != Some(index) || applied.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(Duration::from_millis(ROUTES_WAIT_MS), news).await;
+    Ok(Json(app.driver.read(route_table)))
+}
+
+/// GET /v1/routes/replicas/{replica}.
+pub async fn replica_end(
+    Call { app, identity }: Call,
+    Path(replica): Path<String>,
+) -> Result<Json<ReplicaEnd>, ApiError> {
+    identity.require(Role::Gateway)?;
+    let unknown = || ApiError::not_found(format!("no replica {replica}"));
+    let mut parts = replica.rsplitn(3, '-').skip(1);
+    let number: u32 = parts
+        .next()
+        .and_then(|number| number.parse().ok())
+        .ok_or_else(unknown)?;
+    let run: RunId = parts
+        .next()
+        .and_then(|run| run.parse().ok())
+        .ok_or_else(unknown)?;
+    let mut applied = app.driver.watch();
+    let ended = async {
+        loop {
+            applied.borrow_and_update();
+            let attempt = app.driver.read(|state| {
+                let run = state.runs().get(&run)?;
+                run.attempts
+                    .iter()
+                    .find(|attempt| attempt.number == number)
+                    .cloned()
+            });
+            let attempt = attempt.ok_or_else(unknown)?;
+            let end = attempt.members.into_iter().find_map(|member| member.end);
+            if end.is_some() || applied.changed().await.is_err() {
+                return Ok::<_, ApiError>(end);
+            }
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_millis(REPLICA_END_WAIT_MS), ended).await;
+    let end = waited.unwrap_or(Ok(None))?;
+    let crash = end.filter(|end| end.kind.is_crash());
+    Ok(Json(ReplicaEnd {
+        crash: crash.map(|end| end.words()),
+    }))
+}
+
+/// POST /v1/traffic.
+pub async fn traffic(
+    Call { app, identity }: Call,
+    Json(report): Json<TrafficReport>,
+) -> Result<(), ApiError> {
+    identity.require(Role::Gateway)?;
+    app.traffic.hear(report);
+    Ok(())
+}

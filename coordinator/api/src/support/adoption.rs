@@ -1,0 +1,75 @@
+//! Adoption: GPU time of runs, compared with GPU time of other processes.
+
+use crate::costs::off_platform::HOUR_US;
+use crate::costs::report::{held, whole_gpu_us, window};
+use crate::server::{ApiError, App, Call};
+use axum::Json;
+use axum::extract::Query;
+use coordinator_admission::policy::Role;
+use coordinator_tracking::{CostBy, CostReport, OffPlatformTotal as Beside};
+use platform_proto::http::{AdoptionReport, FromBooks, OffPlatformTotal};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// Period of the report.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AdoptionQuery {
+    /// Start of the period. Absent: a week before its end.
+    since_us: Option<u64>,
+    /// End of the period. Absent: now.
+    until_us: Option<u64>,
+}
+
+/// GET /v1/adoption. Covers whole hours, because agents report other processes by the hour.
+pub async fn adoption(
+    Call { app, identity }: Call,
+    Query(query): Query<AdoptionQuery>,
+) -> Result<Json<FromBooks<AdoptionReport>>, ApiError> {
+    // The report names users of every tenant.
+    identity.require(Role::PlatformAdmin)?;
+    let now_us = coordinator_driver::now_us();
+    let (since_us, until_us) = window(query.since_us, query.until_us)?;
+    let since_us = hour(since_us);
+    let until_us = until_us.min(now_us).next_multiple_of(HOUR_US).min(now_us);
+    let earlier_us = hour(since_us.saturating_sub(until_us.saturating_sub(since_us)));
+    let (runs, beside) = used(&app, since_us, until_us).await?;
+    let (earlier_runs, earlier_beside) = used(&app, earlier_us, since_us).await?;
+    let total = runs.total();
+    let report = AdoptionReport {
+        since_us,
+        until_us,
+        runs: total.runs,
+        users: runs.rows().len() as u64,
+        gpu_us: whole_gpu_us(total.gpu_milli_us),
+        off_platform_gpu_us: beside.iter().map(|total| total.gpu_us).sum(),
+        earlier_gpu_us: whole_gpu_us(earlier_runs.total().gpu_milli_us),
+        earlier_off_platform_gpu_us: earlier_beside.iter().map(|total| total.gpu_us).sum(),
+        off_platform: beside.into_iter().map(off_platform).collect(),
+        simulated: runs.simulated(),
+    };
+    app.with_missing(earlier_us, report).await
+}
+
+fn hour(us: u64) -> u64 {
+    us - us % HOUR_US
+}
+
+/// GPU time of runs and of other processes.
+async fn used(
+    app: &App,
+    since_us: u64,
+    until_us: u64,
+) -> Result<(CostReport, Vec<Beside>), ApiError> {
+    let (runs, _) = held(app, CostBy::User, (since_us, until_us), None).await?;
+    Ok((runs, app.tracking.off_platform(since_us, until_us).await?))
+}
+
+fn off_platform(total: Beside) -> OffPlatformTotal {
+    OffPlatformTotal {
+        user: total.user,
+        command: total.command,
+        nodes: total.nodes,
+        gpu_us: total.gpu_us,
+    }
+}

@@ -1,0 +1,96 @@
+//! Buddies and volunteers.
+
+use crate::server::{ApiError, Call, IdempotencyKey};
+use axum::Json;
+use axum::extract::Path;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::ChangeSupport;
+use coordinator_services::support::newcomers;
+use platform_proto::http::{BuddyList, BuddyRequest, BuddyView};
+use platform_spec::UserName;
+
+/// GET /v1/buddies.
+pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
+    let sees_all = identity.role.includes(Role::PlatformAdmin);
+    let sees = |user: &UserName| sees_all || *user == identity.user;
+    let now_us = coordinator_driver::now_us();
+    Json(app.driver.read(|state| {
+        let (support, people) = (state.support(), newcomers::people(state, now_us));
+        let pairs = support
+            .buddies
+            .iter()
+            .filter(|pair| sees(&pair.user) || sees(&pair.buddy));
+        let pairs = pairs.map(|pair| BuddyView {
+            user: pair.user.to_string(),
+            buddy: pair.buddy.to_string(),
+            since_us: pair.since_us,
+        });
+        let waiting = newcomers::waiting(support, &people, now_us).into_iter();
+        BuddyList {
+            buddies: pairs.collect(),
+            volunteers: support
+                .volunteers
+                .iter()
+                .filter(|user| sees(user))
+                .map(UserName::to_string)
+                .collect(),
+            waiting: waiting
+                .filter(|user| sees(user))
+                .map(UserName::to_string)
+                .collect(),
+        }
+    }))
+}
+
+/// A user who has access. A misspelt buddy would never be told anything.
+fn known(call: &Call, name: &str) -> Result<UserName, ApiError> {
+    let user = UserName::new(name)?;
+    match call
+        .app
+        .driver
+        .read(|state| newcomers::people(state, coordinator_driver::now_us()).contains_key(&user))
+    {
+        true => Ok(user),
+        false => Err(
+            ApiError::not_found(format!("no user {user} has access to the platform"))
+                .hint("see who has with: platform tokens list"),
+        ),
+    }
+}
+
+/// PUT /v1/buddies/{user}.
+pub async fn set(
+    call: Call,
+    Path(user): Path<String>,
+    once: IdempotencyKey,
+    Json(request): Json<BuddyRequest>,
+) -> Result<Json<BuddyList>, ApiError> {
+    call.identity.require(Role::PlatformAdmin)?;
+    let change = ChangeSupport::SetBuddy(known(&call, &user)?, known(&call, &request.buddy)?);
+    call.change_support(&once, change).await?;
+    Ok(list(call).await)
+}
+
+/// PUT /v1/volunteers/{user}.
+pub async fn volunteer(
+    call: Call,
+    Path(user): Path<String>,
+    once: IdempotencyKey,
+) -> Result<Json<BuddyList>, ApiError> {
+    call.identity.require(Role::PlatformAdmin)?;
+    call.change_support(&once, ChangeSupport::Volunteer(known(&call, &user)?))
+        .await?;
+    Ok(list(call).await)
+}
+
+/// DELETE /v1/volunteers/{user}.
+pub async fn withdraw(
+    call: Call,
+    Path(user): Path<String>,
+    once: IdempotencyKey,
+) -> Result<Json<BuddyList>, ApiError> {
+    call.identity.require(Role::PlatformAdmin)?;
+    call.change_support(&once, ChangeSupport::Withdraw(UserName::new(&user)?))
+        .await?;
+    Ok(list(call).await)
+}

@@ -1,0 +1,182 @@
+//! The platform team's calendar, and the notice of its next event.
+
+use super::changes::checked_text;
+use crate::server::{ApiError, Call, IdempotencyKey};
+use axum::Json;
+use axum::extract::Path;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::ChangeSupport;
+use coordinator_services::support::calendar::{self, WEEK_US};
+use coordinator_tracking::{Edits, Which};
+use jiff::civil::{Date, DateTime};
+use jiff::tz::TimeZone;
+use platform_proto::http::{CalendarList, CalendarNotice, CalendarView, NoticeRequest};
+use platform_spec::{CalendarEntry, user_actor};
+use serde::{Deserialize, Serialize};
+
+const LONGEST_TEXT: usize = 200;
+const DURATIONS_MS: std::ops::RangeInclusive<u64> = 60_000..=31 * 86_400_000;
+/// Kind of the documents that hold [`Shown`].
+const SHOWN: &str = "calendar-notice";
+
+/// The last notice that a user got in one place.
+#[derive(Serialize, Deserialize)]
+struct Shown {
+    event: u64,
+    at_us: u64,
+}
+
+fn view(id: u64, entry: &CalendarEntry, zone: &TimeZone) -> CalendarView {
+    let next_us = calendar::next_us(entry, zone, coordinator_driver::now_us());
+    CalendarView {
+        id,
+        entry: entry.clone(),
+        next_us,
+        next: next_us.map(|at_us| calendar::in_words(at_us, zone)),
+    }
+}
+
+fn events(call: &Call) -> Vec<CalendarView> {
+    let (entries, zone) = call.app.driver.read(|state| {
+        (
+            state.support().calendar.clone(),
+            coordinator_services::time_zone::zone(state),
+        )
+    });
+    let mut events: Vec<CalendarView> = entries
+        .iter()
+        .map(|(id, entry)| view(*id, entry, &zone))
+        .collect();
+    events.sort_by_key(|event| event.next_us.unwrap_or(u64::MAX));
+    events
+}
+
+/// GET /v1/calendar.
+pub async fn list(call: Call) -> Json<CalendarList> {
+    Json(CalendarList {
+        events: events(&call),
+    })
+}
+
+/// The entry with its texts trimmed and its dates in one spelling.
+fn checked(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarEntry, ApiError> {
+    entry.title = checked_text("title", &entry.title, LONGEST_TEXT, false)?;
+    entry.place = entry
+        .place
+        .map(|place| checked_text("place", &place, LONGEST_TEXT, false))
+        .transpose()?;
+    if !DURATIONS_MS.contains(&entry.duration_ms) {
+        return Err(ApiError::invalid(format!(
+            "a duration of {} s is out of range",
+            entry.duration_ms / 1000
+        ))
+        .allowed("1 minute to 31 days"));
+    }
+    let name = zone.iana_name().unwrap_or("UTC");
+    let start = match entry.start.trim() {
+        "now" => Some(
+            jiff::Timestamp::now()
+                .to_zoned_datetime(zone.clone())
+                .datetime(),
+        ),
+        // A fixed format, because the general parser accepts an offset and ignores it.
+        text => DateTime::strptime("%Y-%m-%dT%H:%M", text.replace(' ', "T")).ok(),
+    };
+    let start = start.filter(|start| start.year() >= 2000).ok_or_else(|| {
+        ApiError::invalid(format!("{:?} is not a date with a time", entry.start)).allowed(format!(
+            "such as 2027-01-12T14:00, without a zone: it is read in {name}"
+        ))
+    })?;
+    entry.start = start.strftime("%Y-%m-%dT%H:%M").to_string();
+    if let Some(until) = &mut entry.until {
+        let day = Date::strptime("%Y-%m-%d", until.trim());
+        *until = day
+            .map_err(|_| {
+                ApiError::invalid(format!("{until:?} is not a date")).allowed("such as 2027-06-30")
+            })?
+            .to_string();
+    }
+    match calendar::next_us(&entry, zone, coordinator_driver::now_us()) {
+        Some(_) => Ok(entry),
+        None => Err(ApiError::invalid(format!(
+            "the event of {} ({name}) would not take place any more",
+            entry.start
+        ))
+        .allowed("a start in the future, or a repetition whose last day is in the future")),
+    }
+}
+
+/// POST /v1/calendar.
+pub async fn add(
+    call: Call,
+    once: IdempotencyKey,
+    Json(entry): Json<CalendarEntry>,
+) -> Result<Json<CalendarView>, ApiError> {
+    call.identity.require(Role::PlatformAdmin)?;
+    let zone = call.app.driver.read(coordinator_services::time_zone::zone);
+    let entry = checked(entry, &zone)?;
+    let id = call
+        .change_support(&once, ChangeSupport::AddEntry(Box::new(entry.clone())))
+        .await?;
+    Ok(Json(view(id, &entry, &zone)))
+}
+
+/// DELETE /v1/calendar/{event}.
+pub async fn remove(
+    call: Call,
+    Path(id): Path<u64>,
+    once: IdempotencyKey,
+) -> Result<Json<CalendarList>, ApiError> {
+    call.identity.require(Role::PlatformAdmin)?;
+    call.change_support(&once, ChangeSupport::RemoveEntry(id))
+        .await?;
+    Ok(list(call).await)
+}
+
+/// POST /v1/calendar/notice.
+pub async fn notice(
+    call: Call,
+    Json(request): Json<NoticeRequest>,
+) -> Result<Json<CalendarNotice>, ApiError> {
+    let events = events(&call);
+    let coming: Vec<(u64, u64)> = events
+        .iter()
+        .filter_map(|event| Some((event.id, event.next_us?)))
+        .collect();
+    if coming.is_empty() {
+        return Ok(Json(CalendarNotice { event: None }));
+    }
+    let user = user_actor(&call.identity.user, &call.identity.tenant);
+    let key = format!("{user}/{:?}", request.place);
+    let (id, now_us) = (key.clone(), coordinator_driver::now_us());
+    // In one transaction, so that of two runs that end together only one shows it.
+    let chosen = call
+        .app
+        .tracking
+        .change_documents(SHOWN, Which::One(&key), move |found, _| {
+            let last: Option<Shown> = found.first().map(|document| document.read()).transpose()?;
+            let is_due = last
+                .as_ref()
+                .is_none_or(|last| last.at_us + WEEK_US <= now_us);
+            match calendar::announced(&coming, last.map(|last| last.event), now_us)
+                .filter(|_| is_due)
+            {
+                Some(event) => Ok((
+                    Edits::default().put(
+                        id,
+                        user,
+                        &Shown {
+                            event,
+                            at_us: now_us,
+                        },
+                    )?,
+                    Some(event),
+                )),
+                None => Ok((Edits::default(), None)),
+            }
+        });
+    let chosen = chosen.await?;
+    Ok(Json(CalendarNotice {
+        event: events.into_iter().find(|event| Some(event.id) == chosen),
+    }))
+}

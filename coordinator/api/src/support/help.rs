@@ -1,0 +1,306 @@
+//! Requests for help: a question to the platform team, with a copy of what the user could see of their run.
+
+use super::changes::checked_text;
+use crate::runs::{handlers, logs};
+use crate::server::{ApiError, Call, IdempotencyKey, Identity, params};
+use axum::Json;
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use coordinator_admission::policy::Role;
+use coordinator_admission::workload::ServingPart;
+use coordinator_core::commands::{ChangeSupport, Command, Notify};
+use coordinator_core::notifications::{Audience, Topic};
+use coordinator_reports::friction::FrictionCause;
+use coordinator_services::support::help_requests;
+use platform_proto::http::{AskRequest, CloseRequest, HelpClosed, HelpList, HelpRun, HelpView};
+use platform_spec::{LEADER, RunId, TenantName, UserName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::time::Duration;
+
+const LONGEST_TEXT: usize = 2_000;
+const MOST_OPEN: usize = 10;
+const LOG_BYTES: usize = 8 * 1024;
+const LOG_LINES: usize = 50;
+/// A request is opened without its log if that takes longer: its node may be what is wrong.
+const LOG_WITHIN: Duration = Duration::from_secs(10);
+
+fn is_own(identity: &Identity, request: &HelpView) -> bool {
+    identity.user.as_str() == request.user && identity.tenant.as_str() == request.tenant
+}
+
+fn may_see(identity: &Identity, request: &HelpView) -> bool {
+    identity.role.includes(Role::PlatformAdmin) || is_own(identity, request)
+}
+
+impl Call {
+    fn again(&self) -> Self {
+        Self {
+            app: self.app.clone(),
+            identity: self.identity.clone(),
+        }
+    }
+
+    /// The caller's newest run. Replicas start by themselves, so they do not count.
+    fn last_run(&self) -> Option<RunId> {
+        self.app.driver.read(|state| {
+            let mut runs = state.runs().values().rev();
+            let last = runs.find(|run| {
+                let is_replica = run
+                    .spec
+                    .serving
+                    .is_some_and(|serving| serving.part == ServingPart::Replica);
+                !is_replica
+                    && self.identity.owns(&run.user, run.users_tenant())
+                    && self.identity.may_see(&run.tenant)
+            });
+            last.map(|run| run.id)
+        })
+    }
+
+    /// Reads a run through the ordinary handlers, and so with the caller's own rights.
+    async fn copy_of(&self, id: RunId) -> Result<HelpRun, ApiError> {
+        let name = self.app.driver.read(|state| {
+            handlers::visible(state, &self.identity, id).map(|run| run.spec.name.clone())
+        })?;
+        let Json(explanation) = handlers::explain(self.again(), Path(id.to_string())).await?;
+        let (log, log_error) =
+            match tokio::time::timeout(LOG_WITHIN, logs::end(self.again(), id, LOG_BYTES)).await {
+                Ok(Ok(bytes)) => (last_lines(&bytes), None),
+                Ok(Err(error)) => (String::new(), Some(error.body.message)),
+                Err(_) => (
+                    String::new(),
+                    Some(format!("it took longer than {} s", LOG_WITHIN.as_secs())),
+                ),
+            };
+        Ok(HelpRun {
+            name,
+            explanation,
+            log,
+            log_error,
+        })
+    }
+
+    /// The platform sends it: it is not a second change by the caller.
+    async fn notify_of_help(
+        &self,
+        key: String,
+        to: Audience,
+        title: String,
+        text: String,
+    ) -> Result<(), ApiError> {
+        let notify = Notify {
+            key,
+            topic: Topic::Help,
+            to,
+            title,
+            text,
+        };
+        self.app
+            .driver
+            .propose(LEADER, None, Command::Notify(notify))
+            .await?;
+        Ok(())
+    }
+
+    async fn help_request(&self, id: u64) -> Result<HelpView, ApiError> {
+        let request = help_requests::one(&self.app.tracking, id).await?;
+        request
+            .filter(|request| may_see(&self.identity, request))
+            .ok_or_else(|| {
+                ApiError::not_found(format!("request {id} does not exist"))
+                    .hint("see the requests with: platform help list --all")
+            })
+    }
+}
+
+fn last_lines(log: &[u8]) -> String {
+    let log = String::from_utf8_lossy(log);
+    // A progress bar redraws its line: only its last state was visible.
+    let lines = log.lines().map(|line| {
+        line.trim_end_matches('\r')
+            .rsplit('\r')
+            .next()
+            .unwrap_or(line)
+    });
+    let lines: Vec<&str> = lines.collect();
+    lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
+}
+
+/// POST /v1/help.
+pub async fn ask(
+    call: Call,
+    once: IdempotencyKey,
+    Json(asked): Json<AskRequest>,
+) -> Result<Json<HelpView>, ApiError> {
+    let Call { app, identity } = &call;
+    let question = checked_text("question", &asked.question, LONGEST_TEXT, true)?;
+    let known = help_requests::all(&app.tracking).await?;
+    if known
+        .iter()
+        .filter(|one| one.closed.is_none() && is_own(identity, one))
+        .count()
+        >= MOST_OPEN
+    {
+        let message = format!("{} has {MOST_OPEN} open requests already", identity.user);
+        return Err(
+            ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "refused", message)
+                .hint("close one with: platform help close ID"),
+        );
+    }
+    let id = match asked.run.as_deref() {
+        None => None,
+        Some("last") => call.last_run(),
+        Some(run) => Some(params::run_id(run)?),
+    };
+    let run = match id {
+        Some(id) => Some(call.copy_of(id).await?),
+        None => None,
+    };
+    let mut request = HelpView {
+        id: 0,
+        user: identity.user.to_string(),
+        tenant: identity.tenant.to_string(),
+        asked_us: coordinator_driver::now_us(),
+        question,
+        run,
+        closed: None,
+    };
+    if asked.dry_run {
+        return Ok(Json(request));
+    }
+    // Each step changes nothing the second time, so a repeated call completes one that was interrupted.
+    request.id = call
+        .change_support(&once, ChangeSupport::OpenRequest(id))
+        .await?;
+    let asked_us = request.asked_us;
+    let request = help_requests::store(&app.tracking, request, None).await?;
+    if !is_own(identity, &request) {
+        return Err(ApiError::internal(format!(
+            "the database has another request {}: it is newer than the state",
+            request.id
+        ))
+        .hint("ask again"));
+    }
+    if request.asked_us == asked_us {
+        app.count_friction(
+            identity,
+            "platform help ask".to_owned(),
+            FrictionCause::AskedTeam,
+        );
+    }
+    // The log stays out of the message: it may hold secrets, and a chat channel has more readers.
+    let about = request.run.as_ref().map(|run| {
+        format!(
+            "{} {}: {}\n",
+            run.explanation.run, run.explanation.state, run.explanation.summary
+        )
+    });
+    let text = format!(
+        "{}\n\n{}See it with: platform help show {}",
+        request.question,
+        about.unwrap_or_default(),
+        request.id
+    );
+    let title = format!("{} asks for help (request {})", request.user, request.id);
+    call.notify_of_help(
+        format!("help/{}", request.id),
+        Audience::PlatformTeam,
+        title,
+        text,
+    )
+    .await?;
+    Ok(Json(request))
+}
+
+/// Which requests.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HelpQuery {
+    /// Whether to include closed requests.
+    all: Option<bool>,
+}
+
+/// GET /v1/help.
+pub async fn list(
+    Call { app, identity }: Call,
+    Query(query): Query<HelpQuery>,
+) -> Result<Json<HelpList>, ApiError> {
+    let mut requests = help_requests::all(&app.tracking).await?;
+    requests.retain(|request| {
+        may_see(&identity, request) && (query.all == Some(true) || request.closed.is_none())
+    });
+    for run in requests
+        .iter_mut()
+        .filter_map(|request| request.run.as_mut())
+    {
+        run.log.clear();
+    }
+    Ok(Json(HelpList { requests }))
+}
+
+/// GET /v1/help/{request}.
+pub async fn show(call: Call, Path(id): Path<u64>) -> Result<Json<HelpView>, ApiError> {
+    call.help_request(id).await.map(Json)
+}
+
+/// POST /v1/help/{request}/close.
+pub async fn close(
+    call: Call,
+    Path(id): Path<u64>,
+    once: IdempotencyKey,
+    Json(asked): Json<CloseRequest>,
+) -> Result<Json<HelpView>, ApiError> {
+    let mut request = call.help_request(id).await?;
+    let answer = asked
+        .answer
+        .map(|answer| checked_text("answer", &answer, LONGEST_TEXT, true))
+        .transpose()?;
+    let by = call.identity.user.to_string();
+    if request.closed.is_none() {
+        call.change_support(&once, ChangeSupport::CloseRequest(id))
+            .await?;
+        let closed = HelpClosed {
+            by: by.clone(),
+            at_us: coordinator_driver::now_us(),
+            answer: answer.clone(),
+        };
+        request = help_requests::store(&call.app.tracking, request, Some(closed)).await?;
+    }
+    if let Some(other) = request
+        .closed
+        .as_ref()
+        .filter(|closed| closed.by != by || closed.answer != answer)
+    {
+        let message = format!("request {id} was closed by {} already", other.by);
+        return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message)
+            .hint(format!("see how with: platform help show {id}")));
+    }
+    if !is_own(&call.identity, &request) {
+        let to = Audience::UserIn(
+            UserName::new(&request.user)?,
+            TenantName::new(&request.tenant)?,
+        );
+        let text = answer.unwrap_or_else(|| "It was closed without an answer.".to_owned());
+        call.notify_of_help(
+            format!("help/{id}/closed"),
+            to,
+            format!("{by} has closed your request {id}"),
+            text,
+        )
+        .await?;
+    }
+    Ok(Json(request))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_log_is_its_last_lines_as_a_terminal_showed_them() {
+        assert_eq!(last_lines(b"a\r\n10%\r99%\r\n\xffb\n"), "a\n99%\n\u{fffd}b");
+        let long: String = (0..80).map(|line| format!("{line}\n")).collect();
+        assert!(last_lines(long.as_bytes()).starts_with("30\n31\n"));
+    }
+}

@@ -1,0 +1,330 @@
+//! The directory of engineers, what is kept of one person, and the manual entries of the adoption report.
+
+use super::adoption_report::present_us;
+use crate::server::{ApiError, App, Call, IdempotencyKey};
+use axum::Json;
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{
+    AddNote, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
+};
+use coordinator_core::people::{AdoptionNote, NoteKind, PersonDetails, Stay};
+use coordinator_core::state::{Event, State};
+use coordinator_reports::adoption::{Action, Period, date_of, start_us};
+use coordinator_services::support::adoption::{Entry, Gathering, directory};
+use coordinator_services::support::friction;
+use coordinator_services::time_zone::zone;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+use platform_proto::http::{
+    FrictionView, NoteList, NoteRequest, NoteSubject, NoteView, PeopleImport, PeopleImported,
+    PersonList, PersonRecord, PersonRow, PersonView, StayView,
+};
+use platform_spec::{HOUR_US, UserName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+fn day(text: &str) -> Result<Date, ApiError> {
+    text.parse().map_err(|_| {
+        ApiError::invalid(format!("{text:?} is not a date"))
+            .allowed("year, month and day, as 2026-11-02")
+    })
+}
+
+fn listed(row: PersonRow, zone: &TimeZone) -> Result<ListedPerson, ApiError> {
+    let joined = row.joined.as_deref().map(day).transpose()?;
+    let left = row.left.as_deref().map(day).transpose()?;
+    Ok(ListedPerson {
+        user: UserName::new(&row.user)?,
+        details: PersonDetails {
+            name: row.name,
+            email: row.email,
+            team: row.team,
+            os_users: row.os_users,
+        },
+        stay: Stay {
+            since_us: joined.map_or(0, |day| start_us(day, zone)),
+            // Personnel systems write 9999-12-31 for no end, and that day has no next one.
+            until_us: left
+                .and_then(|day| day.tomorrow().ok())
+                .map(|day| start_us(day, zone)),
+        },
+    })
+}
+
+fn person_view(user: &UserName, entry: Entry<'_>, state: &State) -> PersonView {
+    let (zone, now_us) = (zone(state), present_us(state));
+    let (details, stays) = (entry.details(), entry.stays());
+    let date = |at_us: u64| date_of(at_us, &zone).to_string();
+    let sources = [
+        entry.listed.map(|_| "import"),
+        entry.account.map(|_| "sign-on"),
+    ];
+    PersonView {
+        user: user.to_string(),
+        name: details.name,
+        email: details.email,
+        team: details.team,
+        os_users: details.os_users,
+        sources: sources.into_iter().flatten().map(str::to_owned).collect(),
+        groups: entry
+            .account
+            .iter()
+            .flat_map(|account| account.groups.clone())
+            .collect(),
+        counts: stays
+            .iter()
+            .any(|stay| (stay.since_us..stay.end_us()).contains(&now_us)),
+        stays: stays
+            .iter()
+            .map(|stay| StayView {
+                joined: (stay.since_us > 0).then(|| date(stay.since_us)),
+                left: stay
+                    .until_us
+                    .map(|until_us| date(until_us.saturating_sub(1))),
+            })
+            .collect(),
+    }
+}
+
+fn unknown(user: &UserName) -> ApiError {
+    ApiError::not_found(format!("{user} is not in the directory"))
+        .hint("see who is with: platform people list")
+}
+
+/// GET /v1/people.
+pub async fn list(Call { app, identity }: Call) -> Result<Json<PersonList>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let people = app.driver.read(|state| {
+        let entries = directory(state).into_iter();
+        entries
+            .map(|(user, entry)| person_view(user, entry, state))
+            .collect()
+    });
+    Ok(Json(PersonList { people }))
+}
+
+/// POST /v1/people.
+pub async fn import(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<PeopleImport>,
+) -> Result<Json<PeopleImported>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let zone = app.driver.read(zone);
+    let people = request.people.into_iter().map(|row| listed(row, &zone));
+    let command = ImportPeople {
+        people: people.collect::<Result<_, _>>()?,
+        replace: request.replace,
+    };
+    let plan = app
+        .driver
+        .read(|state| command.plan(state, present_us(state)))?;
+    if !request.dry_run {
+        app.propose(&identity, key.checked()?, Command::ImportPeople(command))
+            .await?;
+    }
+    let names = |users: &[UserName]| users.iter().map(UserName::to_string).collect();
+    Ok(Json(PeopleImported {
+        added: names(&plan.added),
+        changed: names(&plan.changed),
+        left: names(&plan.left),
+        first: plan.is_first,
+        dry_run: request.dry_run,
+    }))
+}
+
+/// How a person is removed.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveQuery {
+    /// Erase the imported entry, which takes the person out of past reports too.
+    #[serde(default)]
+    forget: bool,
+    /// Only return the entry.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// DELETE /v1/people/{user}. Returns the entry as it was.
+pub async fn remove(
+    Call { app, identity }: Call,
+    Path(user): Path<String>,
+    Query(RemoveQuery { forget, dry_run }): Query<RemoveQuery>,
+    key: IdempotencyKey,
+) -> Result<Json<PersonView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let user = UserName::new(&user)?;
+    let before = app.driver.read(|state| {
+        let entry = directory(state)
+            .remove(&user)
+            .ok_or_else(|| unknown(&user))?;
+        if forget && entry.listed.is_none() {
+            let message = format!("{user} was never imported, and only has a sign-on account");
+            return Err(ApiError::not_found(message).hint(format!(
+                "to stop counting them: platform people remove {user}"
+            )));
+        }
+        Ok(person_view(&user, entry, state))
+    })?;
+    if !dry_run {
+        let command = Command::RemovePerson(RemovePerson { user, forget });
+        app.propose(&identity, key.checked()?, command).await?;
+    }
+    Ok(Json(before))
+}
+
+/// GET /v1/people/{user}.
+pub async fn show(
+    Call { app, identity }: Call,
+    Path(user): Path<String>,
+) -> Result<Json<PersonRecord>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let user = UserName::new(&user)?;
+    let is_known = app.driver.read(|state| {
+        directory(state).contains_key(&user)
+            || state.tokens().values().any(|token| token.user == user)
+    });
+    if !is_known {
+        return Err(unknown(&user));
+    }
+    record(&app, &user).await
+}
+
+/// GET /v1/whoami/record.
+pub async fn show_own(Call { app, identity }: Call) -> Result<Json<PersonRecord>, ApiError> {
+    let user = &identity.user;
+    // The reports know people by name alone, and users of two tenants may have one name. An account's name is unique.
+    let is_unique = app
+        .driver
+        .read(|state| state.account(user).is_ok() || identity.has_name_alone(state));
+    if !is_unique && !identity.role.includes(Role::PlatformAdmin) {
+        let message =
+            format!("several tenants have a user {user}, so the record may be somebody else's");
+        return Err(
+            ApiError::new(StatusCode::CONFLICT, "conflict", message).hint(format!(
+                "ask a platform administrator for: platform people show {user}"
+            )),
+        );
+    }
+    record(&app, user).await
+}
+
+async fn record(app: &App, user: &UserName) -> Result<Json<PersonRecord>, ApiError> {
+    let (person, week, gathering) = app.driver.read(|state| {
+        let now_us = present_us(state);
+        let week = Period::week_at(now_us, &zone(state));
+        let entry = directory(state).remove(user).unwrap_or_default();
+        let gathering = Gathering::from_state(state, &week, now_us);
+        (person_view(user, entry, state), week, gathering)
+    });
+    let facts = gathering.with_store(&app.tracking).await?;
+    let user = user.as_str();
+    let first = |action| facts.first(action).get(user).copied();
+    let uses = facts
+        .activity
+        .iter()
+        .filter(|one| one.user == user && one.action.is_use());
+    let owners = facts.owners();
+    let outside = facts
+        .outside
+        .iter()
+        .filter(|one| owners.get(one.os_user.as_str()) == Some(&user));
+    let events = friction::events(&app.tracking, Some(user)).await?;
+    let friction = events.into_iter().map(|(_, event)| FrictionView {
+        at_us: event.at_us,
+        command: event.command,
+        cause: event.cause.words().to_owned(),
+    });
+    Ok(Json(PersonRecord {
+        person,
+        friction: friction.collect(),
+        first_login_us: first(Action::Login),
+        first_deployment_us: first(Action::Deployed),
+        last_use_us: uses.map(|one| one.at_us).max(),
+        off_platform_gpu_us: outside.map(|one| one.gpu_us_in(&week.recent())).sum(),
+    }))
+}
+
+fn note_view(number: u64, note: &AdoptionNote, zone: &TimeZone) -> NoteView {
+    NoteView {
+        number,
+        kind: match note.kind {
+            NoteKind::Deployment => NoteSubject::Deployment,
+            NoteKind::Experiment => NoteSubject::Experiment,
+            NoteKind::Help => NoteSubject::Help,
+        },
+        count: note.count,
+        date: date_of(note.at_us, zone).to_string(),
+        text: note.text.clone(),
+        by: note.by.to_string(),
+    }
+}
+
+/// GET /v1/adoption/notes.
+pub async fn notes(Call { app, identity }: Call) -> Result<Json<NoteList>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let notes = app.driver.read(|state| {
+        let (zone, notes) = (zone(state), state.roster().notes.iter().rev());
+        notes
+            .map(|(number, note)| note_view(*number, note, &zone))
+            .collect()
+    });
+    Ok(Json(NoteList { notes }))
+}
+
+/// POST /v1/adoption/notes.
+pub async fn add_note(
+    Call { app, identity }: Call,
+    key: IdempotencyKey,
+    Json(request): Json<NoteRequest>,
+) -> Result<Json<NoteView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let (zone, now_us) = app.driver.read(|state| (zone(state), present_us(state)));
+    let today = date_of(now_us, &zone);
+    let date = request.date.as_deref().map_or(Ok(today), day)?;
+    if date > today || date.year() < 2000 {
+        return Err(ApiError::invalid(format!("{date} is out of range"))
+            .allowed(format!("2000-01-01 to {today}")));
+    }
+    let note = AdoptionNote {
+        kind: match request.kind {
+            NoteSubject::Deployment => NoteKind::Deployment,
+            NoteSubject::Experiment => NoteKind::Experiment,
+            NoteSubject::Help => NoteKind::Help,
+        },
+        count: request.count,
+        // Noon, so that the note keeps its day if the platform moves to a nearby time zone.
+        at_us: start_us(date, &zone) + 12 * HOUR_US,
+        text: request.text,
+        by: identity.user.clone(),
+    };
+    let command = Command::AddNote(AddNote { note: note.clone() });
+    match app
+        .propose(&identity, key.checked()?, command)
+        .await?
+        .first()
+    {
+        Some(Event::NoteAdded { number }) => Ok(Json(note_view(*number, &note, &zone))),
+        _ => Err(IdempotencyKey::reused()),
+    }
+}
+
+/// DELETE /v1/adoption/notes/{note}. Returns the removed note.
+pub async fn remove_note(
+    Call { app, identity }: Call,
+    Path(number): Path<u64>,
+    key: IdempotencyKey,
+) -> Result<Json<NoteView>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let command = RemoveNote { number };
+    let removed = app.driver.read(|state| {
+        command
+            .note(state)
+            .map(|note| note_view(number, note, &zone(state)))
+    })?;
+    app.propose(&identity, key.checked()?, Command::RemoveNote(command))
+        .await?;
+    Ok(Json(removed))
+}

@@ -1,0 +1,211 @@
+//! Authorisation and audit of changes to the tracking database, for both the native and the MLflow API.
+//!
+//! A tenant sees its runs, experiments and models. Only their owner and the tenant's administrators change them. Every
+//! change is audited, except what owners log: metrics, parameters, tags and new files.
+
+use super::permissions::platform_run;
+use crate::server::{ApiError, Call, Owned};
+use coordinator_admission::policy::Role;
+use coordinator_core::commands::{AuditChange, Command};
+use coordinator_tracking::{Artifact, RunSummary};
+use platform_spec::{TenantName, UserName};
+
+/// Longer texts are truncated in the audit log.
+const MAX_AUDITED_CHARS: usize = 1_024;
+
+/// Names and values for an audit entry. Values of tags and descriptions are left out, because they may hold secrets.
+pub type Details<'a> = &'a [(&'a str, &'a str)];
+
+/// Something in the tracking database that has an owner.
+#[derive(Debug, Clone)]
+pub struct Resource {
+    /// Name in errors and in the audit log.
+    pub name: String,
+    /// The owner. Empty if an earlier release did not record one.
+    pub user: String,
+    /// The owner's tenant.
+    pub users_tenant: String,
+    /// The tenant that it belongs to.
+    pub tenant: String,
+}
+
+impl Resource {
+    /// Something that a user has created in their own tenant.
+    pub fn new(name: impl Into<String>, user: &str, tenant: &str) -> Self {
+        Self {
+            name: name.into(),
+            user: user.to_owned(),
+            users_tenant: tenant.to_owned(),
+            tenant: tenant.to_owned(),
+        }
+    }
+}
+
+impl Call {
+    /// The owner of a tracked run: whoever submitted it, or else whoever first logged to it.
+    pub fn run_resource(&self, run: &RunSummary) -> Resource {
+        self.submitted_resource(&run.run).unwrap_or_else(|| {
+            // The first release recorded no tenant.
+            let is_callers = run.tenant.is_empty()
+                && run.user == self.identity.user.as_str()
+                && self
+                    .app
+                    .driver
+                    .read(|state| self.identity.has_name_alone(state));
+            let tenant = if is_callers {
+                self.identity.tenant.as_str()
+            } else {
+                &run.tenant
+            };
+            Resource::new(&run.run, &run.user, tenant)
+        })
+    }
+
+    /// The owner of a submitted run, which the database may not know yet.
+    pub fn submitted_resource(&self, tracked: &str) -> Option<Resource> {
+        let id = platform_run(tracked)?;
+        self.app.driver.read(|state| {
+            let run = state.runs().get(&id)?;
+            // A run's own token has the run's tenant, also if an administrator of another one submitted it.
+            let users_tenant = match self.identity.run() == Some(id) {
+                true => &run.tenant,
+                false => run.users_tenant(),
+            };
+            Some(Resource {
+                users_tenant: users_tenant.to_string(),
+                ..Resource::new(tracked, run.user.as_str(), run.tenant.as_str())
+            })
+        })
+    }
+
+    /// Whether the caller is the owner.
+    pub fn owns(&self, resource: &Resource) -> bool {
+        self.identity.user.as_str() == resource.user
+            && self.identity.tenant.as_str() == resource.users_tenant
+    }
+
+    /// Rejects everybody but the owner and the administrators of the tenant.
+    pub fn require_owner(&self, resource: &Resource) -> Result<(), ApiError> {
+        let Self { app, identity } = self;
+        identity.require(Role::Member)?;
+        let name = resource.name.clone();
+        let names = (
+            UserName::new(&resource.user),
+            TenantName::new(&resource.users_tenant),
+            TenantName::new(&resource.tenant),
+        );
+        match &names {
+            (Ok(user), Ok(users_tenant), Ok(tenant)) => {
+                let owned = Owned {
+                    name,
+                    user,
+                    users_tenant,
+                    tenant,
+                };
+                app.driver.read(|state| identity.require_own(state, &owned))
+            }
+            _ if identity.role.includes(Role::TenantAdmin)
+                && identity.may_see_named(&resource.tenant) =>
+            {
+                Ok(())
+            }
+            _ => Err(ApiError::forbidden(format!("{name} has no recorded owner"))
+                .allowed("role tenant-admin and above")
+                .hint("ask an administrator of your tenant")),
+        }
+    }
+
+    /// [`require_owner`](Self::require_owner) for a tracked run.
+    pub fn require_own_run(&self, run: &RunSummary) -> Result<(), ApiError> {
+        self.require_owner(&self.run_resource(run))
+    }
+
+    /// Authorises logging to a run, logged model or trace, and audits it unless the caller is the owner.
+    pub async fn authorize_logging(&self, resource: &Resource) -> Result<(), ApiError> {
+        self.require_owner(resource)?;
+        if self.owns(resource) {
+            return Ok(());
+        }
+        self.audit(
+            "tracking.write",
+            &resource.name,
+            &[("owner", &resource.user)],
+        )
+        .await
+    }
+
+    /// Makes a change after its audit entry is durable, so that no crash leaves a change without an entry. If the change
+    /// fails, a second entry says so.
+    pub async fn audited<T, E: From<ApiError>>(
+        &self,
+        action: &str,
+        subject: &str,
+        details: Details<'_>,
+        change: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        self.audit(action, subject, details).await?;
+        let result = change.await;
+        if result.is_err() {
+            self.audit("tracking.failed", subject, &[("action", action)])
+                .await?;
+        }
+        result
+    }
+
+    /// Audits that a stored file gets other content.
+    pub async fn audit_replacement(
+        &self,
+        subject: &str,
+        old_sha256: &str,
+        new: &Artifact,
+    ) -> Result<(), ApiError> {
+        if old_sha256 == new.sha256 {
+            return Ok(());
+        }
+        let details = [
+            ("path", new.path.as_str()),
+            ("from", old_sha256),
+            ("to", &new.sha256),
+        ];
+        self.audit("artifact.replace", subject, &details).await
+    }
+
+    /// Adds an entry to the audit log.
+    pub async fn audit(
+        &self,
+        action: &str,
+        subject: &str,
+        details: Details<'_>,
+    ) -> Result<(), ApiError> {
+        let command = audit_command(action, subject, details);
+        if !self.app.supports(command.feature_level()) {
+            // Rejecting the change would fail training scripts during a rolling upgrade.
+            let actor = self.identity.actor();
+            tracing::warn!(
+                actor,
+                action,
+                subject,
+                "not audited until every coordinator is upgraded"
+            );
+            return Ok(());
+        }
+        Box::pin(self.app.propose(&self.identity, None, command)).await?;
+        Ok(())
+    }
+}
+
+fn audit_command(action: &str, subject: &str, details: Details<'_>) -> Command {
+    // PostgreSQL cannot store NUL, and an altered entry would break the hash chain.
+    let printable = |text: &str| {
+        let text: String = text.chars().take(MAX_AUDITED_CHARS).collect();
+        text.replace(char::is_control, "\u{fffd}")
+    };
+    let details = details
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), printable(value)));
+    Command::AuditChange(AuditChange {
+        action: action.to_owned(),
+        subject: printable(subject),
+        details: details.collect(),
+    })
+}

@@ -1,0 +1,474 @@
+//! Tracked runs, metrics and models: the SDK writes journals, users read the result.
+
+use super::pending_uploads;
+use super::permissions::{check_access, is_workload_writer, platform_run, sees};
+use crate::server::params::array_id;
+use crate::server::{ApiError, App, Call, Identity};
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, Query};
+use coordinator_admission::policy::Role;
+use coordinator_core::runs::{MemberEnd, RunPhase};
+use coordinator_core::state::State as Replicated;
+use coordinator_tracking as store;
+use coordinator_tracking::TrackingError;
+use coordinator_tracking::search::{Filter, Order, RUNS};
+use platform_proto::http::{
+    ArtifactView, FromBooks, JournalAnswer, MetricLatest, MetricPoint, MetricSeries, ModelList,
+    ModelVersionView, ModelView, Progress, RecordResult, TrackedList, TrackedRun,
+};
+use platform_spec::ArrayId;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+const DEFAULT_PAGE: u32 = 50;
+const LARGEST_PAGE: u32 = 1_000;
+const DEFAULT_POINTS: usize = 1_000;
+const LARGEST_POINTS: usize = store::MAX_SERIES_POINTS;
+
+/// POST /v1/tracking/{run}/journal. The SDK uses it outside the platform, and `platform sync`.
+pub async fn append(
+    call: Call,
+    Path(tracked): Path<String>,
+    Query(query): Query<AppendQuery>,
+    lines: Bytes,
+) -> Result<Json<JournalAnswer>, ApiError> {
+    let Call { app, identity } = &call;
+    identity.require(Role::Member)?;
+    if query.writer.starts_with("agent-") {
+        return Err(ApiError::forbidden(format!(
+            "writer {:?} is an agent's: what a node records itself is written by that node alone",
+            query.writer
+        ))
+        .allowed("w- and 16 hexadecimal digits"));
+    }
+    if !is_workload_writer(&query.writer) {
+        return Err(ApiError::invalid(format!(
+            "writer {:?} is not valid",
+            query.writer.chars().take(80).collect::<String>()
+        ))
+        .allowed("w- and 16 hexadecimal digits"));
+    }
+    let known = check_access(app, identity, &tracked).await?;
+    let resource = match &known {
+        Some(run) => Some(call.run_resource(&run.summary)),
+        None => call.submitted_resource(&tracked),
+    };
+    if let Some(resource) = resource {
+        call.authorize_logging(&resource).await?;
+    }
+    let mut has_files = false;
+    let tenant = platform_run(&tracked).and_then(|id| {
+        app.driver
+            .read(|state| Some(state.runs().get(&id)?.tenant.clone()))
+    });
+    let author = store::Author {
+        user: identity.user.to_string(),
+        tenant: tenant
+            .unwrap_or_else(|| identity.tenant.clone())
+            .to_string(),
+    };
+    let outcome = app
+        .tracking
+        .append_journal_of(&tracked, &author, &query.writer, lines, |named| {
+            has_files = true;
+            app.foreign(identity, named)
+        })
+        .await?;
+    if let Some(known) = known.filter(|_| has_files) {
+        let before = known
+            .artifacts
+            .iter()
+            .map(|file| (&file.path, &file.sha256));
+        let before: BTreeMap<_, _> = before.collect();
+        for new in app.tracking.artifacts(&tracked).await? {
+            if let Some(old) = before.get(&new.path) {
+                call.audit_replacement(&tracked, old, &new).await?;
+            }
+        }
+    }
+    let results = outcome
+        .results
+        .iter()
+        .map(|result| serde_json::from_str::<RecordResult>(result))
+        .collect::<Result<_, _>>()
+        .map_err(|error| {
+            ApiError::internal(format!("the store's answer cannot be read: {error}"))
+        })?;
+    Ok(Json(JournalAnswer {
+        watermark: outcome.watermark,
+        results,
+    }))
+}
+
+/// Writer of a journal.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AppendQuery {
+    /// Id of the process that has written the records: `w-` and 16 hexadecimal digits, made up at its start.
+    writer: String,
+}
+
+/// A search, and the page of it.
+#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListQuery {
+    /// Only runs that fit this filter, for example `metrics.val_loss < 0.3 and tags.team = 'nlp'`. Fields are
+    /// `metrics.NAME`, `params.NAME`, `tags.NAME`, `name`, `run`, `status`, `user`, `start_time` and `end_time` (in
+    /// milliseconds). Comparisons are `=`, `!=`, `<`, `<=`, `>`, `>=`, `like`, `ilike`, `in` and `is null`.
+    #[serde(rename = "where")]
+    filter: Option<String>,
+    /// Fields to sort by, with commas between them: `metrics.val_loss`, or `metrics.accuracy desc`. Absent: newest first.
+    sort: Option<String>,
+    /// Only runs of this array.
+    array: Option<String>,
+    /// Whether to return parameters and metrics, too.
+    #[serde(default)]
+    details: bool,
+    /// Most runs to return.
+    #[schemars(range(min = 1, max = LARGEST_PAGE), extend("default" = DEFAULT_PAGE))]
+    limit: Option<u32>,
+    /// `next` of the page before, with the same filter and order.
+    after: Option<String>,
+    /// Only runs before this one: the last of the page before.
+    before: Option<String>,
+}
+
+impl ListQuery {
+    fn search(self) -> Result<store::search::RunSearch, ApiError> {
+        let limit = self.limit.unwrap_or(DEFAULT_PAGE);
+        if limit == 0 || limit > LARGEST_PAGE {
+            return Err(ApiError::invalid(format!("limit {limit} is out of range"))
+                .allowed(format!("1 to {LARGEST_PAGE}")));
+        }
+        let filter = Filter::parse(self.filter.as_deref().unwrap_or_default(), &RUNS);
+        let fields = self.sort.as_deref().unwrap_or_default().split(',');
+        let fields = fields.filter(|field| !field.trim().is_empty());
+        let order = fields.map(|field| Order::parse(field, &RUNS));
+        let (skip, newest) = match &self.after {
+            None => (0, None),
+            Some(after) => read_place(after).map(|(skip, newest)| (skip, Some(newest)))?,
+        };
+        Ok(store::search::RunSearch {
+            filter: filter.map_err(ApiError::invalid)?,
+            order: order.collect::<Result<_, _>>().map_err(ApiError::invalid)?,
+            limit: limit as usize,
+            with_details: self.details,
+            before: self.before,
+            skip,
+            newest,
+            ..Default::default()
+        })
+    }
+}
+
+/// Where the page behind this one begins: how many runs to pass over, and the newest that counts.
+pub fn place_behind(
+    search: &store::search::RunSearch,
+    found: &store::search::Found,
+) -> Option<String> {
+    let skip = search.skip + found.runs.len();
+    found.has_more.then(|| format!("{skip}.{}", found.newest))
+}
+
+/// Reads what [`place_behind`] has written.
+pub fn read_place(text: &str) -> Result<(usize, i64), ApiError> {
+    let place = text
+        .split_once('.')
+        .and_then(|(skip, newest)| Some((skip.parse().ok()?, newest.parse().ok()?)));
+    place.ok_or_else(|| {
+        ApiError::invalid(format!("{text:?} is not the place of a page"))
+            .allowed("the one that the page before has named")
+    })
+}
+
+impl App {
+    /// Searches among the runs that the caller may see, or among those of an array.
+    pub async fn search_runs(
+        &self,
+        identity: &Identity,
+        search: &store::search::RunSearch,
+        array: Option<ArrayId>,
+    ) -> Result<store::search::Found, TrackingError> {
+        let sees = |runs: &[&store::RunSummary]| {
+            self.driver.read(|state| {
+                let is_of = |run: &store::RunSummary| {
+                    let run = platform_run(&run.run).and_then(|id| state.runs().get(&id));
+                    let element = run.and_then(|run| run.element.as_ref());
+                    array.is_none() || element.map(|element| element.array) == array
+                };
+                let runs = runs.iter();
+                runs.map(|run| is_of(run) && sees(state, identity, run))
+                    .collect()
+            })
+        };
+        self.tracking.search(search, sees).await
+    }
+}
+
+/// GET /v1/tracking, newest first.
+pub async fn list(
+    Call { app, identity }: Call,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<FromBooks<TrackedList>>, ApiError> {
+    let array = query.array.as_deref().map(array_id).transpose()?;
+    let search = query.search()?;
+    let found = app.search_runs(&identity, &search, array).await?;
+    let next = place_behind(&search, &found);
+    let runs = app.driver.read(|state| {
+        let runs = found.runs.into_iter().map(tracked_view);
+        runs.map(|run| over_with_its_run(&app, state, run))
+            .collect()
+    });
+    app.with_missing(0, TrackedList { runs, next }).await
+}
+
+/// GET /v1/tracking/{run}.
+pub async fn show(
+    Call { app, identity }: Call,
+    Path(tracked): Path<String>,
+) -> Result<Json<TrackedRun>, ApiError> {
+    let Some(run) = check_access(&app, &identity, &tracked).await? else {
+        let unknown = ApiError::not_found(format!("nothing is tracked of {tracked:?}"))
+            .hint("log from the script with: import engineersofai_platform as platform");
+        return Err(app.not_in_books(unknown).await);
+    };
+    let details = app.tracking.details(&tracked).await?;
+    let mut run = TrackedRun {
+        checkpoints: details.checkpoints,
+        resumes: details.resumes,
+        outputs: details.outputs,
+        provenance: details.provenance,
+        first_failure: details.first_failure,
+        ..tracked_view(run)
+    };
+    let run = app.driver.read(|state| {
+        let submitted = platform_run(&tracked).and_then(|id| state.runs().get(&id));
+        if let Some(git) = submitted.and_then(|run| run.spec.launch.git.clone()) {
+            run.provenance.get_or_insert_default().git = Some(*git);
+        }
+        over_with_its_run(&app, state, run)
+    });
+    Ok(Json(run))
+}
+
+/// When and how the run of the platform has ended, if its script has not closed the tracked run: it was killed. Known once
+/// the run is not tried again and its node has sent all records, for the script may have closed it with a better reason.
+pub fn end_of<'a>(
+    app: &App,
+    state: &'a Replicated,
+    tracked: &str,
+    status: &str,
+) -> Option<(u64, &'a MemberEnd)> {
+    let id = platform_run(tracked).filter(|_| status == "running")?;
+    let run = state.runs().get(&id)?;
+    let is_over = matches!(run.phase, RunPhase::Ended { .. });
+    let is_over = is_over && !pending_uploads::is_under_way(app, state, run);
+    let attempt = run.last_attempt().filter(|_| is_over)?;
+    Some((attempt.ended_us?, attempt.end.as_ref()?))
+}
+
+/// Closes the tracked run of a killed script with the end of its run.
+pub(crate) fn over_with_its_run(app: &App, state: &Replicated, tracked: TrackedRun) -> TrackedRun {
+    match end_of(app, state, &tracked.run, &tracked.status) {
+        Some((ended_us, end)) => closed_by(tracked, ended_us, end),
+        None => tracked,
+    }
+}
+
+fn closed_by(tracked: TrackedRun, ended_us: u64, end: &MemberEnd) -> TrackedRun {
+    let is_success = end.kind.is_success();
+    TrackedRun {
+        status: if is_success { "finished" } else { "failed" }.to_owned(),
+        ended_us: Some(ended_us),
+        error: tracked.error.or((!is_success).then(|| end.words())),
+        ..tracked
+    }
+}
+
+/// Metric and resolution.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SeriesQuery {
+    /// Name of the metric.
+    key: String,
+    /// Most values to return. A longer series is thinned out.
+    #[schemars(range(min = 2, max = LARGEST_POINTS), extend("default" = DEFAULT_POINTS))]
+    max_points: Option<usize>,
+}
+
+/// GET /v1/tracking/{run}/metrics?key=.
+pub async fn series(
+    Call { app, identity }: Call,
+    Path(tracked): Path<String>,
+    Query(query): Query<SeriesQuery>,
+) -> Result<Json<MetricSeries>, ApiError> {
+    check_access(&app, &identity, &tracked).await?;
+    let most = query.max_points.unwrap_or(DEFAULT_POINTS);
+    if !(2..=LARGEST_POINTS).contains(&most) {
+        return Err(
+            ApiError::invalid(format!("max_points {most} is out of range"))
+                .allowed(format!("2 to {LARGEST_POINTS}")),
+        );
+    }
+    let Some(series) = app.tracking.series(&tracked, &query.key, most).await? else {
+        return Err(ApiError::not_found(format!(
+            "{tracked} has no metric {:?}",
+            query.key
+        )));
+    };
+    Ok(Json(MetricSeries {
+        key: query.key,
+        count: series.count,
+        points: series
+            .points
+            .into_iter()
+            .map(|point| MetricPoint {
+                step: point.step,
+                time_us: point.time_us,
+                value: point.value,
+            })
+            .collect(),
+    }))
+}
+
+/// GET /v1/models. Model names are shared by all tenants, so everybody may list them. Manifests and files are visible
+/// only to the tenant of the model.
+pub async fn models(Call { app, identity }: Call) -> Result<Json<FromBooks<ModelList>>, ApiError> {
+    let registered = app.tracking.models().await?;
+    let mut models = Vec::with_capacity(registered.len());
+    for model in registered {
+        models.push(model_view(&app, &identity, model).await?);
+    }
+    app.with_missing(0, ModelList { models }).await
+}
+
+/// GET /v1/models/{name}.
+pub async fn model(
+    Call { app, identity }: Call,
+    Path(name): Path<String>,
+) -> Result<Json<ModelView>, ApiError> {
+    let Some(model) = app.tracking.model(&name).await? else {
+        let unknown = ApiError::not_found(format!("model {name:?} does not exist"))
+            .hint("see the models with: platform models list");
+        return Err(app.not_in_books(unknown).await);
+    };
+    model_view(&app, &identity, model).await.map(Json)
+}
+
+/// Newest point of each series.
+pub fn latest_view(latest: BTreeMap<String, store::Latest>) -> BTreeMap<String, MetricLatest> {
+    latest
+        .into_iter()
+        .map(|(key, latest)| {
+            (
+                key,
+                MetricLatest {
+                    step: latest.point.step,
+                    value: latest.point.value,
+                    count: latest.count,
+                },
+            )
+        })
+        .collect()
+}
+
+/// Progress as clients read it.
+pub fn progress_view(progress: store::Progress) -> Progress {
+    Progress {
+        done: progress.done,
+        total: progress.total,
+    }
+}
+
+fn artifact_view(artifact: store::Artifact) -> ArtifactView {
+    ArtifactView {
+        path: artifact.path,
+        sha256: artifact.sha256,
+        size_bytes: artifact.size_bytes,
+    }
+}
+
+fn version_view(version: store::ModelVersion) -> ModelVersionView {
+    ModelVersionView {
+        name: version.name,
+        version: version.version,
+        run: version.run,
+        framework: version.framework,
+        created_us: version.created_us,
+        manifest: version.manifest,
+        files: version.files.into_iter().map(artifact_view).collect(),
+    }
+}
+
+async fn model_view(
+    app: &App,
+    identity: &Identity,
+    model: store::RegisteredModel,
+) -> Result<ModelView, ApiError> {
+    let is_shown = if model.tenant.is_empty() {
+        // The tenant is not recorded for old models: use the run that registered it.
+        let first = model.versions.first().map(|version| version.run.as_str());
+        let trained = app.tracking.run(first.unwrap_or_default()).await?;
+        let sees = |run: store::TrackedRun| {
+            let see = |state: &Replicated| sees(state, identity, &run.summary);
+            app.driver.read(see)
+        };
+        trained.is_some_and(sees)
+    } else {
+        identity.may_see_named(&model.tenant)
+    };
+    let versions = model.versions.into_iter().map(|version| {
+        let view = version_view(version);
+        if is_shown {
+            return view;
+        }
+        ModelVersionView {
+            manifest: serde_json::json!({}),
+            files: Vec::new(),
+            ..view
+        }
+    });
+    Ok(ModelView {
+        name: model.name,
+        tenant: model.tenant,
+        versions: versions.collect(),
+        contents_hidden: !is_shown,
+    })
+}
+
+fn summary_view(run: store::RunSummary) -> TrackedRun {
+    TrackedRun {
+        private: !run.is_shared && platform_run(&run.run).is_none(),
+        run: run.run,
+        name: run.name,
+        parent: run.parent,
+        status: run.status,
+        user: run.user,
+        started_us: run.started_us,
+        ended_us: run.ended_us,
+        error: run.error,
+        tags: run.tags,
+        params: BTreeMap::new(),
+        metrics: BTreeMap::new(),
+        artifacts: Vec::new(),
+        models: Vec::new(),
+        progress: run.progress.map(progress_view),
+        checkpoints: Vec::new(),
+        resumes: Vec::new(),
+        outputs: Vec::new(),
+        provenance: None,
+        first_failure: None,
+    }
+}
+
+pub(crate) fn tracked_view(run: store::TrackedRun) -> TrackedRun {
+    TrackedRun {
+        params: run.params,
+        metrics: latest_view(run.metrics),
+        artifacts: run.artifacts.into_iter().map(artifact_view).collect(),
+        models: run.models.into_iter().map(version_view).collect(),
+        ..summary_view(run.summary)
+    }
+}

@@ -1,0 +1,9 @@
+//! Tracked runs, metrics, registered models and blobs.
+
+pub mod blobs;
+pub mod changes;
+mod gaps;
+pub mod handlers;
+pub(crate) mod pending_uploads;
+pub mod permissions;
+pub(crate) mod visibility;

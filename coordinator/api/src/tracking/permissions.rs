@@ -1,0 +1,82 @@
+//! Ids of tracked runs, and who may see them.
+
+use crate::server::{ApiError, App, Identity};
+use coordinator_admission::policy::Role;
+use coordinator_core::state::State as Replicated;
+use coordinator_tracking as store;
+use platform_spec::RunId;
+
+/// The run of the platform to which a tracked run belongs.
+pub fn platform_run(tracked: &str) -> Option<RunId> {
+    tracked.split('.').next()?.parse().ok()
+}
+
+/// Refuses a text that cannot be the id of a tracked run.
+pub fn check_tracked_name(tracked: &str) -> Result<(), ApiError> {
+    if store::is_tracked_run(tracked) {
+        Ok(())
+    } else {
+        Err(
+            ApiError::invalid(format!("tracked run {tracked:?} is not valid"))
+                .allowed("run-N, run-N.HEX, local-ID or dev-ID"),
+        )
+    }
+}
+
+/// Whether this is the writer id of an SDK process. Agents use all other ids.
+pub fn is_workload_writer(writer: &str) -> bool {
+    writer.strip_prefix("w-").is_some_and(|rest| {
+        rest.len() == 16
+            && rest
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
+    })
+}
+
+/// Whether the caller may see a tracked run. A run is visible to its tenant, unless it is private.
+pub fn sees(state: &Replicated, identity: &Identity, run: &store::RunSummary) -> bool {
+    let is_shared = run.is_shared && identity.may_see_named(&run.tenant);
+    is_shared || sees_tracked(state, identity, &run.run, &run.user, &run.tenant)
+}
+
+/// [`sees`] for a run that is not shared, by id of the run, its user and the user's tenant.
+pub fn sees_tracked(
+    state: &Replicated,
+    identity: &Identity,
+    run: &str,
+    user: &str,
+    tenant: &str,
+) -> bool {
+    match platform_run(run) {
+        Some(id) => {
+            let run = state.runs().get(&id);
+            run.is_some_and(|run| identity.may_see(&run.tenant))
+        }
+        None => {
+            identity.role.includes(Role::PlatformAdmin)
+                || user == identity.user.as_str()
+                    && (tenant == identity.tenant.as_str()
+                        || tenant.is_empty() && identity.has_name_alone(state))
+        }
+    }
+}
+
+/// Refuses a caller who may not see this tracked run.
+pub async fn check_access(
+    app: &App,
+    identity: &Identity,
+    tracked: &str,
+) -> Result<Option<store::TrackedRun>, ApiError> {
+    check_tracked_name(tracked)?;
+    let hidden = || {
+        ApiError::not_found(format!("tracked run {tracked:?} does not exist"))
+            .hint("see the runs with: platform runs list")
+    };
+    let known = app.tracking.run(tracked).await?;
+    // A run outside the platform belongs to the user who first records into it.
+    let is_seen = app.driver.read(|state| match &known {
+        Some(run) => sees(state, identity, &run.summary),
+        None => platform_run(tracked).is_none() || sees_tracked(state, identity, tracked, "", ""),
+    });
+    if is_seen { Ok(known) } else { Err(hidden()) }
+}

@@ -1,0 +1,704 @@
+//! The one loop that drives the replica, on a thread of its own: gather inputs, make durable, send,
+//! apply, reply. [`Driver::pump`] is the only place where that order is kept.
+//!
+//! Architecture invariant: nothing but this thread writes the log or the state. Readers share the
+//! state by a lock that the thread takes for one batch at a time. What it deliberately lacks: the plan
+//! and every other duty of a leader (see `leader`), and the wire to peers, which it reaches by
+//! [`DriverConfig::send`] alone.
+
+use crate::batching::Gatherings;
+use crate::clock::Stamps;
+use crate::handle::{Proposal, Waiting, Wake};
+use crate::storage::{Past, Snapshotter, Store, StoreError, open_snapshot};
+use crate::{Applied, DriverConfig, DriverHandle, ProposeError};
+use coordinator_core::commands::Entry;
+use coordinator_replica::{Input, Replica, Role};
+use raft::eraftpb::{Snapshot, SnapshotMetadata};
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, broadcast, oneshot, watch};
+
+/// A leader without room lets another lead so often: theirs may be full too, and each election costs a
+/// moment in which nobody is served.
+const HAND_OVER_AGAIN: Duration = Duration::from_secs(10);
+
+/// Owns the thread; dropping it stops the loop and waits for it.
+pub struct DriverThread {
+    wakes: Sender<Wake>,
+    thread: Option<std::thread::JoinHandle<()>>,
+}
+
+impl Drop for DriverThread {
+    fn drop(&mut self) {
+        let _ = self.wakes.send(Wake::Stop);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Opens the store, replays the log, and starts the loop. A lone member leads when this returns.
+pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), StoreError> {
+    let (store, restored) = Store::open(
+        &config.directory,
+        config.replica.id,
+        config.beginning,
+        Arc::clone(&config.disk),
+    )?;
+    let path = config.directory.display().to_string();
+    let damaged = |reason: String| StoreError::Damaged {
+        path: path.clone(),
+        reason,
+    };
+    let logger = slog::Logger::root(slog::Fuse(TracingDrain), slog::o!());
+    let replica = Replica::new(config.replica.clone(), restored, &logger).map_err(damaged)?;
+    let (wakes, inbox) = std::sync::mpsc::channel();
+    let (applied, applied_watch) = watch::channel(replica.applied_index());
+    let (role, role_watch) = watch::channel(replica.role());
+    let (led_term, led_term_watch) = watch::channel(None);
+    let (events, _) = broadcast::channel(config.event_buffer);
+    let stamps = Stamps::new(replica.state().time_us(), (config.steady_clock)());
+    let handle = DriverHandle {
+        wakes: wakes.clone(),
+        gatherings: Arc::default(),
+        permits: Arc::new(Semaphore::new(config.proposals_max)),
+        state: replica.shared_state(),
+        applied: applied_watch,
+        role: role_watch,
+        led_term: led_term_watch,
+        events: events.downgrade(),
+    };
+    let mut driver = Driver {
+        snapshot_index: replica.applied_index(),
+        log_bytes: 0,
+        snapshot_under_way: false,
+        snapshot_wanted: false,
+        snapshot_asked: Vec::new(),
+        snapshot_awaited: Vec::new(),
+        received_index: 0,
+        gatherings: Arc::clone(&handle.gatherings),
+        waiting: HashMap::new(),
+        reads: HashMap::new(),
+        next_token: 0,
+        stamps,
+        refusing: None,
+        handed_over_at: None,
+        owed: None,
+        untold: Vec::new(),
+        self_wakes: wakes.clone(),
+        permits: Arc::clone(&handle.permits),
+        config,
+        store,
+        replica,
+        applied,
+        role,
+        led_term,
+        events,
+    };
+    driver.check_free_space();
+    driver.pump().map_err(Stop::into_store_error)?;
+    if driver.replica.is_sole_voter() {
+        // Nobody else could win: do not wait for a timeout.
+        driver
+            .replica
+            .input(Input::Campaign)
+            .map_err(|error| damaged(error.to_string()))?;
+        driver.pump().map_err(Stop::into_store_error)?;
+    }
+    let thread = std::thread::Builder::new()
+        .name("driver".to_owned())
+        .spawn(move || run(driver, &inbox))
+        .map_err(|source| StoreError::Io {
+            path: "driver thread".to_owned(),
+            source,
+        })?;
+    Ok((
+        handle,
+        DriverThread {
+            wakes,
+            thread: Some(thread),
+        },
+    ))
+}
+
+fn run(mut driver: Driver, inbox: &Receiver<Wake>) {
+    let ended = std::panic::catch_unwind(AssertUnwindSafe(|| driver.run(inbox)));
+    driver.gatherings.close();
+    let reason = match ended {
+        Ok(Ok(())) => return,
+        Ok(Err(stop)) => stop.reason(),
+        Err(panic) => panic
+            .downcast_ref::<String>()
+            .cloned()
+            .or_else(|| {
+                panic
+                    .downcast_ref::<&str>()
+                    .map(|reason| (*reason).to_owned())
+            })
+            .unwrap_or_else(|| "the driver panicked".to_owned()),
+    };
+    driver.permits.close();
+    driver.waiting.clear();
+    driver.reads.clear();
+    let on_fatal = std::mem::replace(&mut driver.config.on_fatal, Box::new(|_| {}));
+    // Not dropped: the log library would sync once more, and a failed sync must not be retried.
+    std::mem::forget(driver.store);
+    on_fatal(reason);
+}
+
+/// Why the loop cannot go on.
+enum Stop {
+    Store(StoreError),
+    Replica(coordinator_replica::Fatal),
+}
+
+impl Stop {
+    fn reason(self) -> String {
+        match self {
+            Self::Store(error) => error.to_string(),
+            Self::Replica(error) => error.to_string(),
+        }
+    }
+
+    fn into_store_error(self) -> StoreError {
+        match self {
+            Self::Store(error) => error,
+            Self::Replica(fatal) => StoreError::Codec {
+                path: format!("log index {}", fatal.index),
+                source: fatal.source,
+            },
+        }
+    }
+}
+
+type SnapshotReply = oneshot::Sender<Result<std::fs::File, StoreError>>;
+
+struct Driver {
+    config: DriverConfig,
+    store: Store,
+    replica: Replica,
+    /// Proposals that are not in the log yet.
+    gatherings: Arc<Gatherings<Proposal>>,
+    waiting: HashMap<u64, Waiting>,
+    reads: HashMap<u64, oneshot::Sender<Result<u64, ProposeError>>>,
+    next_token: u64,
+    stamps: Stamps,
+    /// Free bytes when proposals began to be refused.
+    refusing: Option<u64>,
+    /// When it last let another lead for want of room.
+    handed_over_at: Option<Instant>,
+    /// Effects that a full disk did not take.
+    owed: Option<coordinator_replica::Effects>,
+    /// What raft has to be told when it has.
+    untold: Vec<Input>,
+    snapshot_index: u64,
+    snapshot_under_way: bool,
+    /// A member waits for one that knows it.
+    snapshot_wanted: bool,
+    /// Who wants the file of the next one.
+    snapshot_asked: Vec<SnapshotReply>,
+    /// Who gets the file of the one under way.
+    snapshot_awaited: Vec<SnapshotReply>,
+    /// Index of the last snapshot that the leader sent.
+    received_index: u64,
+    log_bytes: u64,
+    applied: watch::Sender<u64>,
+    role: watch::Sender<Role>,
+    led_term: watch::Sender<Option<u64>>,
+    events: broadcast::Sender<Applied>,
+    self_wakes: Sender<Wake>,
+    permits: Arc<Semaphore>,
+}
+
+impl Driver {
+    fn run(&mut self, inbox: &Receiver<Wake>) -> Result<(), Stop> {
+        let mut next_tick = Instant::now() + self.config.tick;
+        loop {
+            let round_at = self.gatherings.begins_at(!self.waiting.is_empty());
+            let until = round_at.map_or(next_tick, |at| at.min(next_tick));
+            let mut wake = match inbox.recv_timeout(until.saturating_duration_since(Instant::now()))
+            {
+                Ok(wake) => Some(wake),
+                Err(RecvTimeoutError::Timeout) => None,
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            };
+            // Whatever has come in meanwhile shares one write.
+            let mut taken = 0;
+            while let Some(next) = wake {
+                if matches!(next, Wake::Stop) {
+                    return Ok(());
+                }
+                self.take(next)?;
+                taken += 1;
+                wake = if taken < self.config.batch_entries {
+                    inbox.try_recv().ok()
+                } else {
+                    None
+                };
+            }
+            let now = Instant::now();
+            if now >= next_tick {
+                // A stalled process makes up for no lost ticks: they would only start elections.
+                next_tick = now + self.config.tick;
+                self.check_free_space();
+                self.hand_over(now);
+                if self.owed.is_none() {
+                    let _ = self.replica.input(Input::Tick);
+                }
+            }
+            self.pump()?;
+            let is_under_way = !self.waiting.is_empty();
+            let round = self.gatherings.take(is_under_way);
+            if !round.is_empty() {
+                round
+                    .into_iter()
+                    .for_each(|proposal| self.propose(proposal));
+                self.pump()?;
+            }
+        }
+    }
+
+    fn take(&mut self, wake: Wake) -> Result<(), Stop> {
+        match wake {
+            // Looked at once all that came in is taken.
+            Wake::Gathered => {}
+            Wake::Read(reply) => self.read(reply),
+            Wake::Message(message) => {
+                self.tell(Input::Message(message));
+            }
+            Wake::Received { message, received } => {
+                let index = message.get_snapshot().get_metadata().index;
+                let (state, path) = (received.state, received.path);
+                if self.tell(Input::Snapshot { message, state }) {
+                    self.store.keep_received(path);
+                    self.received_index = index;
+                } else {
+                    let _ = std::fs::remove_file(path);
+                }
+            }
+            Wake::SnapshotSent { to, arrived } => {
+                self.tell(Input::SnapshotSent { to, arrived });
+            }
+            Wake::Unreachable(peer) => {
+                self.tell(Input::Unreachable(peer));
+            }
+            Wake::Gone(peer) => {
+                self.tell(Input::Gone(peer));
+            }
+            Wake::TransferLead(to) => {
+                self.tell(Input::TransferLead { to });
+            }
+            Wake::ChangeMembership { change, waiting } => {
+                let token = self.next_token();
+                self.ask(token, waiting, Input::ChangeMembership { token, change });
+            }
+            Wake::Snapshot(reply) => match self.when_writable() {
+                Ok(()) => {
+                    self.snapshot_wanted = true;
+                    self.snapshot_asked.push(reply);
+                }
+                Err(_) => {
+                    let free_bytes = self.refusing.unwrap_or_default();
+                    let floor_bytes = self.config.free_floor_bytes;
+                    let why = format!("{free_bytes} bytes free, at least {floor_bytes} needed");
+                    let _ = reply.send(Err(StoreError::Full(why)));
+                }
+            },
+            Wake::Status(reply) => {
+                let _ = reply.send(self.replica.status());
+            }
+            Wake::SnapshotMade { metadata, result } => self.snapshot_made(&metadata, result)?,
+            Wake::Past { index, reply } => self.look_back(index, reply),
+            Wake::Stop => {}
+        }
+        Ok(())
+    }
+
+    fn next_token(&mut self) -> u64 {
+        self.next_token += 1;
+        self.next_token
+    }
+
+    /// Gives raft what nobody waits for. While the disk owes a write it is dropped, as a wire might
+    /// have: raft asks and says everything again.
+    fn tell(&mut self, input: Input) -> bool {
+        if self.owed.is_some() {
+            // But for this: a peer gets nothing more before raft knows what became of its snapshot.
+            if matches!(input, Input::SnapshotSent { .. }) {
+                self.untold.push(input);
+            }
+            return false;
+        }
+        let taken = self.replica.input(input);
+        if let Err(error) = &taken {
+            tracing::warn!(%error, "an input was not taken");
+        }
+        taken.is_ok()
+    }
+
+    /// Gives the replica what somebody waits for.
+    fn ask(&mut self, token: u64, waiting: Waiting, input: Input) -> bool {
+        match self
+            .when_writable()
+            .and_then(|()| Ok(self.replica.input(input)?))
+        {
+            Ok(()) => {
+                self.waiting.insert(token, waiting);
+                true
+            }
+            Err(error) => {
+                let _ = waiting.reply.send(Err(error));
+                false
+            }
+        }
+    }
+
+    fn read(&mut self, reply: oneshot::Sender<Result<u64, ProposeError>>) {
+        if self.replica.is_sole_voter() {
+            // Whatever was acknowledged is applied here, also when the disk is full.
+            let _ = reply.send(Ok(self.replica.applied_index()));
+            return;
+        }
+        let token = self.next_token();
+        let asked = match self.owed {
+            Some(_) => Err(self.disk_full()),
+            None => self.replica.input(Input::Read(token)).map_err(Into::into),
+        };
+        match asked {
+            Ok(()) => {
+                self.reads.insert(token, reply);
+            }
+            Err(error) => {
+                let _ = reply.send(Err(error));
+            }
+        }
+    }
+
+    /// Raft takes no input between effects and their persistence.
+    fn when_writable(&self) -> Result<(), ProposeError> {
+        if self.refusing.is_none() && self.owed.is_none() {
+            return Ok(());
+        }
+        Err(self.disk_full())
+    }
+
+    fn disk_full(&self) -> ProposeError {
+        ProposeError::DiskFull {
+            free_bytes: self.refusing.unwrap_or_default(),
+            floor_bytes: self.config.free_floor_bytes,
+        }
+    }
+
+    /// Takes no part until space returns: the others elect another, and nobody is kept waiting here for
+    /// what only they can do.
+    fn step_aside(&mut self) {
+        if self.replica.is_sole_voter() {
+            return;
+        }
+        for (_, reply) in std::mem::take(&mut self.reads) {
+            let _ = reply.send(Err(self.disk_full()));
+        }
+        for (_, waiting) in std::mem::take(&mut self.waiting) {
+            let reason = "the disk of this member is full".to_owned();
+            let _ = waiting.reply.send(Err(ProposeError::Unknown(reason)));
+        }
+        self.led_term.send_replace(None);
+        self.role.send_replace(Role::Follower { leader: None });
+    }
+
+    /// Lets another lead who may have room, when this member has none.
+    fn hand_over(&mut self, now: Instant) {
+        let was_lately = |at: Instant| now.saturating_duration_since(at) < HAND_OVER_AGAIN;
+        if self.refusing.is_none()
+            || self.owed.is_some()
+            || self.replica.role() != Role::Leader
+            || self.handed_over_at.is_some_and(was_lately)
+        {
+            return;
+        }
+        let Some(heir) = self.replica.status().heir() else {
+            return;
+        };
+        tracing::warn!(heir, "no room on this disk: another coordinator is to lead");
+        self.handed_over_at = Some(now);
+        self.tell(Input::TransferLead { to: heir });
+    }
+
+    /// Reads the past on a thread of its own: the log is not kept from going on.
+    fn look_back(&self, index: u64, reply: oneshot::Sender<Result<Past, StoreError>>) {
+        let snapshotter = self.store.snapshotter();
+        let spawned = std::thread::Builder::new()
+            .name("past".to_owned())
+            .spawn(move || {
+                let past = snapshotter.past(index);
+                // Dropped first, so that the log is closed by the driver alone.
+                drop(snapshotter);
+                let _ = reply.send(past);
+            });
+        if let Err(error) = spawned {
+            tracing::warn!(%error, "no thread to look back; who asked may ask again");
+        }
+    }
+
+    fn propose(&mut self, proposal: Proposal) {
+        let Proposal {
+            actor,
+            idempotency_key,
+            command,
+            waiting,
+        } = proposal;
+        let steady_us = (self.config.steady_clock)();
+        let stamp_us = self.stamps.at((self.config.clock)(), steady_us);
+        let entry = Box::new(Entry {
+            stamp_us,
+            actor,
+            idempotency_key,
+            command,
+        });
+        let token = self.next_token();
+        if self.ask(token, waiting, Input::Propose { token, entry }) {
+            self.stamps.given(stamp_us, steady_us);
+        }
+    }
+
+    /// Persist, then send, then apply and reply.
+    fn pump(&mut self) -> Result<(), Stop> {
+        while let Some(mut effects) = self.owed.take().or_else(|| self.replica.effects()) {
+            // 0. A leader's entries promise nothing: peers write them while we do.
+            let early = std::mem::take(&mut effects.early_messages);
+            if !early.is_empty() {
+                (self.config.send)(early);
+            }
+            // 1. Persist: one fdatasync for all that came in.
+            match self.store.persist(&effects) {
+                Ok(()) => {}
+                Err(StoreError::Full(reason)) => {
+                    let free_bytes = self.store.free_bytes().unwrap_or(0);
+                    if self.refusing.is_none() {
+                        tracing::error!(
+                            reason,
+                            free_bytes,
+                            "the disk is full: proposals are refused until space returns"
+                        );
+                    }
+                    self.refusing = Some(free_bytes);
+                    self.owed = Some(effects);
+                    self.step_aside();
+                    return Ok(());
+                }
+                Err(error) => return Err(Stop::Store(error)),
+            }
+            self.log_bytes += effects
+                .entries
+                .iter()
+                .map(|entry| entry.data.len() as u64)
+                .sum::<u64>();
+            self.snapshot_wanted |= effects.snapshot_wanted;
+            // 2. Send.
+            let messages = std::mem::take(&mut effects.messages);
+            if !messages.is_empty() {
+                (self.config.send)(messages);
+            }
+            // 3. Apply and reply.
+            let outcome = self.replica.persisted(effects).map_err(Stop::Replica)?;
+            let mut replies = Vec::with_capacity(outcome.applied.len());
+            for entry in outcome.applied {
+                let applied = Applied {
+                    index: entry.index,
+                    events: Arc::new(entry.events),
+                };
+                if let Some(waiting) = entry.token.and_then(|token| self.waiting.remove(&token)) {
+                    replies.push((waiting, applied.clone()));
+                }
+                // Fails when nobody subscribes.
+                let _ = self.events.send(applied);
+            }
+            self.applied.send_if_modified(|applied| {
+                std::mem::replace(applied, self.replica.applied_index()) != *applied
+            });
+            for (waiting, applied) in replies {
+                let _ = waiting.reply.send(Ok(applied));
+            }
+            for token in outcome.overruled {
+                self.refuse(token, ProposeError::NotLeader { leader: None });
+            }
+            for token in outcome.unknown {
+                self.refuse(
+                    token,
+                    ProposeError::Unknown("this member lost the lead".to_owned()),
+                );
+            }
+            for (token, index) in outcome.reads {
+                if let Some(reply) = self.reads.remove(&token) {
+                    let _ = reply.send(Ok(index));
+                }
+            }
+            self.follow_role();
+        }
+        if !self.untold.is_empty() {
+            for input in std::mem::take(&mut self.untold) {
+                self.tell(input);
+            }
+            return self.pump();
+        }
+        self.maybe_snapshot();
+        Ok(())
+    }
+
+    fn refuse(&mut self, token: u64, error: ProposeError) {
+        if let Some(waiting) = self.waiting.remove(&token) {
+            let _ = waiting.reply.send(Err(error));
+        }
+    }
+
+    fn follow_role(&mut self) {
+        let role = self.replica.role();
+        let led_term = (role == Role::Leader).then(|| self.replica.term());
+        self.led_term
+            .send_if_modified(|last| std::mem::replace(last, led_term) != led_term);
+        let changed = self
+            .role
+            .send_if_modified(|last| std::mem::replace(last, role) != role);
+        if !changed {
+            return;
+        }
+        tracing::info!(?role, term = self.replica.term(), "leadership");
+        // A new leader stamps no earlier than what it has applied.
+        let steady_us = (self.config.steady_clock)();
+        let applied_us = self.replica.state().time_us();
+        self.stamps.given(applied_us, steady_us);
+        if role != Role::Leader {
+            for (_, reply) in self.reads.drain() {
+                let _ = reply.send(Err(ProposeError::NotLeader { leader: None }));
+            }
+        }
+    }
+
+    fn check_free_space(&mut self) {
+        let Ok(free_bytes) = self.store.free_bytes() else {
+            return;
+        };
+        let floor = self.config.free_floor_bytes;
+        match self.refusing {
+            None if free_bytes < floor => {
+                tracing::error!(
+                    free_bytes,
+                    floor,
+                    "the disk is nearly full: proposals are refused until space returns"
+                );
+                self.refusing = Some(free_bytes);
+            }
+            Some(_) if free_bytes >= floor.saturating_add(floor / 4) => {
+                tracing::info!(free_bytes, "space has returned: proposals are taken again");
+                self.refusing = None;
+            }
+            Some(_) => self.refusing = Some(free_bytes),
+            None => {}
+        }
+    }
+}
+
+/// Raft speaks slog; we speak tracing.
+struct TracingDrain;
+
+impl slog::Drain for TracingDrain {
+    type Ok = ();
+    type Err = slog::Never;
+
+    fn log(&self, record: &slog::Record<'_>, _: &slog::OwnedKVList) -> Result<(), slog::Never> {
+        let message = record.msg();
+        match record.level() {
+            slog::Level::Critical | slog::Level::Error => {
+                tracing::error!(target: "raft", "{message}")
+            }
+            slog::Level::Warning => tracing::warn!(target: "raft", "{message}"),
+            slog::Level::Info | slog::Level::Debug => tracing::debug!(target: "raft", "{message}"),
+            slog::Level::Trace => tracing::trace!(target: "raft", "{message}"),
+        }
+        Ok(())
+    }
+}
+
+impl Driver {
+    fn maybe_snapshot(&mut self) {
+        let index = self.replica.applied_index();
+        if self.replica.is_sole_voter() && !self.snapshot_wanted {
+            // Nobody will ask for older entries, and the disk has them.
+            self.replica
+                .compact(index.saturating_sub(self.config.keep_entries));
+        }
+        let entries = index.saturating_sub(self.snapshot_index);
+        let due = (entries >= self.config.snapshot_after_entries
+            || self.log_bytes >= self.config.snapshot_after_bytes)
+            && self.log_bytes >= self.store.last_snapshot_bytes() / 4;
+        if !(due || self.snapshot_wanted) || self.snapshot_under_way || self.refusing.is_some() {
+            return;
+        }
+        let snapshotter: Snapshotter = self.store.snapshotter();
+        let metadata = self.replica.snapshot_metadata();
+        let compact_to = index.saturating_sub(self.config.keep_entries);
+        let done = self.self_wakes.clone();
+        let spawned = std::thread::Builder::new()
+            .name("snapshot".to_owned())
+            .spawn(move || {
+                let result = snapshotter.make(&metadata, compact_to);
+                // Dropped first, so that the log is closed by the driver alone.
+                drop(snapshotter);
+                let _ = done.send(Wake::SnapshotMade { metadata, result });
+            });
+        match spawned {
+            Ok(_) => {
+                self.snapshot_under_way = true;
+                self.snapshot_wanted = false;
+                self.snapshot_awaited.append(&mut self.snapshot_asked);
+                self.snapshot_index = index;
+                self.log_bytes = 0;
+            }
+            Err(error) => tracing::warn!(%error, "no thread for a snapshot; it is tried again"),
+        }
+    }
+
+    fn snapshot_made(
+        &mut self,
+        metadata: &SnapshotMetadata,
+        result: Result<u64, StoreError>,
+    ) -> Result<(), Stop> {
+        self.snapshot_under_way = false;
+        let index = metadata.index;
+        if result.is_ok() {
+            for reply in self.snapshot_awaited.drain(..) {
+                // Opened here, before a newer one replaces it.
+                let _ = reply.send(open_snapshot(&self.config.directory, index));
+            }
+        }
+        match result {
+            // The leader's own has taken its place, and the log that it read with it.
+            _ if index < self.received_index => {}
+            Ok(bytes) => {
+                tracing::info!(index, bytes, "snapshot saved, log compacted");
+                self.store.note_snapshot(bytes);
+                self.replica
+                    .compact(index.saturating_sub(self.config.keep_entries));
+                let mut snapshot = Snapshot::default();
+                snapshot.set_metadata(metadata.clone());
+                self.replica.offer_snapshot(snapshot);
+            }
+            Err(StoreError::Full(reason)) => {
+                tracing::warn!(
+                    index,
+                    reason,
+                    "no snapshot for want of space; the log grows on"
+                );
+                // Nobody is kept waiting for room.
+                for reply in self.snapshot_awaited.drain(..) {
+                    let _ = reply.send(Err(StoreError::Full(reason.clone())));
+                }
+            }
+            Err(error) => return Err(Stop::Store(error)),
+        }
+        Ok(())
+    }
+}

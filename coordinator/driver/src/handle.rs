@@ -1,0 +1,340 @@
+//! What the rest of the process holds of the driver.
+
+use crate::batching::Gatherings;
+use crate::storage::{Past, Received, StoreError};
+use coordinator_core::commands::Command;
+use coordinator_core::state::{Event, State};
+use coordinator_replica::{GroupStatus, MembershipChange, ProposalRefused, Role};
+use raft::eraftpb::{Message, SnapshotMetadata};
+use std::fs::File;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, PoisonError, RwLock};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, oneshot, watch};
+
+/// A command that was applied: its log index and what happened.
+#[derive(Debug, Clone)]
+pub struct Applied {
+    /// Log index.
+    pub index: u64,
+    /// What happened, in order.
+    pub events: Arc<Vec<Event>>,
+}
+
+/// Why a command was not acknowledged.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum ProposeError {
+    /// Surely not done: the disk is nearly full.
+    #[error(
+        "unavailable: disk full: {free_bytes} bytes free, at least {floor_bytes} needed; free some space, nothing is lost"
+    )]
+    DiskFull {
+        /// Free now.
+        free_bytes: u64,
+        /// Needed.
+        floor_bytes: u64,
+    },
+    /// Surely not done: another member leads, or none.
+    #[error("unavailable: this member does not lead")]
+    NotLeader {
+        /// Who does, if known.
+        leader: Option<u64>,
+    },
+    /// Surely not done: the command can never, or not now, enter the log.
+    #[error("{0}")]
+    Refused(String),
+    /// Surely not done: a coordinator of an older version could not read the command from the log, and would stop.
+    #[error("this needs feature level {needed}, and the cluster is at a lower one")]
+    NotSupported {
+        /// Feature level that every coordinator needs for it.
+        needed: u32,
+    },
+    /// Surely not done: too many commands await agreement.
+    #[error("unavailable: {0}")]
+    Overloaded(String),
+    /// Perhaps done: ask again with the same idempotency key.
+    #[error("unavailable: the outcome is unknown: {0}; ask again with the same idempotency key")]
+    Unknown(String),
+}
+
+impl From<ProposalRefused> for ProposeError {
+    fn from(refused: ProposalRefused) -> Self {
+        match refused {
+            ProposalRefused::NotLeader { leader } => Self::NotLeader { leader },
+            ProposalRefused::Overloaded { .. }
+            | ProposalRefused::ChangeUnderWay
+            | ProposalRefused::JustElected => Self::Overloaded(refused.to_string()),
+            other => Self::Refused(other.to_string()),
+        }
+    }
+}
+
+pub(crate) struct Proposal {
+    pub(crate) actor: String,
+    pub(crate) idempotency_key: Option<String>,
+    pub(crate) command: Command,
+    pub(crate) waiting: Waiting,
+}
+
+/// Who waits for an entry of the log.
+pub(crate) struct Waiting {
+    pub(crate) reply: oneshot::Sender<Result<Applied, ProposeError>>,
+    // Released when the proposal is answered, even if its caller has gone: the bound holds for what is here.
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Everything the loop wakes for.
+pub(crate) enum Wake {
+    /// Proposals wait among the gatherings.
+    Gathered,
+    Read(oneshot::Sender<Result<u64, ProposeError>>),
+    Message(Box<Message>),
+    /// A snapshot from the leader.
+    Received {
+        message: Box<Message>,
+        received: Received,
+    },
+    /// Whether one of ours has reached a peer.
+    SnapshotSent {
+        to: u64,
+        arrived: bool,
+    },
+    Unreachable(u64),
+    Gone(u64),
+    ChangeMembership {
+        change: MembershipChange,
+        waiting: Waiting,
+    },
+    TransferLead(u64),
+    Status(oneshot::Sender<GroupStatus>),
+    /// The file of a snapshot of now.
+    Snapshot(oneshot::Sender<Result<File, StoreError>>),
+    Past {
+        index: u64,
+        reply: oneshot::Sender<Result<Past, StoreError>>,
+    },
+    SnapshotMade {
+        metadata: SnapshotMetadata,
+        result: Result<u64, StoreError>,
+    },
+    Stop,
+}
+
+/// What the rest of the process holds of the driver. Cheap to clone.
+#[derive(Clone)]
+pub struct DriverHandle {
+    pub(crate) wakes: Sender<Wake>,
+    pub(crate) gatherings: Arc<Gatherings<Proposal>>,
+    pub(crate) permits: Arc<Semaphore>,
+    pub(crate) state: Arc<RwLock<State>>,
+    pub(crate) applied: watch::Receiver<u64>,
+    pub(crate) role: watch::Receiver<Role>,
+    pub(crate) led_term: watch::Receiver<Option<u64>>,
+    pub(crate) events: broadcast::WeakSender<Applied>,
+}
+
+impl DriverHandle {
+    /// The state as it was at a log index that was applied, read beside the driver.
+    ///
+    /// # Errors
+    ///
+    /// What the disk says; it may be asked again.
+    pub async fn past(&self, index: u64) -> Result<Past, ProposeError> {
+        let (reply, answer) = oneshot::channel();
+        self.wakes
+            .send(Wake::Past { index, reply })
+            .map_err(|_| stopped())?;
+        let past = answer.await.map_err(|_| stopped())?;
+        past.map_err(|error| ProposeError::Refused(error.to_string()))
+    }
+
+    /// Proposes a command and waits until it is durable and applied. A refusal by the state itself is
+    /// an [`Event::Rejected`] among the events. Dropping the future does not withdraw the command.
+    pub async fn propose(
+        &self,
+        actor: impl Into<String>,
+        idempotency_key: Option<String>,
+        command: Command,
+    ) -> Result<Applied, ProposeError> {
+        self.propose_as(actor.into(), idempotency_key, command, false)
+            .await
+    }
+
+    /// The same for what nobody waits for: it goes with the next command that somebody does, or soon
+    /// without one, so that it delays none.
+    pub async fn propose_patiently(
+        &self,
+        actor: impl Into<String>,
+        command: Command,
+    ) -> Result<Applied, ProposeError> {
+        self.propose_as(actor.into(), None, command, true).await
+    }
+
+    async fn propose_as(
+        &self,
+        actor: String,
+        idempotency_key: Option<String>,
+        command: Command,
+        is_patient: bool,
+    ) -> Result<Applied, ProposeError> {
+        let needed = command.feature_level();
+        if !self.read(|state| state.cluster().supports(needed)) {
+            return Err(ProposeError::NotSupported { needed });
+        }
+        let (waiting, answer) = self.wait().await?;
+        let proposal = Proposal {
+            actor,
+            idempotency_key,
+            command,
+            waiting,
+        };
+        let added = self.gatherings.add(proposal, is_patient);
+        if added.ok_or_else(stopped)? {
+            self.wakes.send(Wake::Gathered).map_err(|_| stopped())?;
+        }
+        answer.await.map_err(|_| stopped())?
+    }
+
+    async fn wait(
+        &self,
+    ) -> Result<(Waiting, oneshot::Receiver<Result<Applied, ProposeError>>), ProposeError> {
+        let permit = Arc::clone(&self.permits)
+            .acquire_owned()
+            .await
+            .map_err(|_| stopped())?;
+        let (reply, answer) = oneshot::channel();
+        let waiting = Waiting {
+            reply,
+            _permit: permit,
+        };
+        Ok((waiting, answer))
+    }
+
+    /// Changes who belongs to the group, and waits until that is agreed on.
+    pub async fn change_membership(
+        &self,
+        change: MembershipChange,
+    ) -> Result<Applied, ProposeError> {
+        let (waiting, answer) = self.wait().await?;
+        self.wakes
+            .send(Wake::ChangeMembership { change, waiting })
+            .map_err(|_| stopped())?;
+        answer.await.map_err(|_| stopped())?
+    }
+
+    /// Asks another member to lead. That it does is seen by [`DriverHandle::watch_role`].
+    pub fn transfer_lead(&self, to: u64) -> Result<(), ProposeError> {
+        self.wakes
+            .send(Wake::TransferLead(to))
+            .map_err(|_| stopped())
+    }
+
+    /// The group as this member sees it.
+    pub async fn status(&self) -> Result<GroupStatus, ProposeError> {
+        let (reply, answer) = oneshot::channel();
+        self.wakes
+            .send(Wake::Status(reply))
+            .map_err(|_| stopped())?;
+        answer.await.map_err(|_| stopped())
+    }
+
+    /// Reads the applied state. Keep it short: applies wait meanwhile.
+    pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
+        look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Waits until the state holds everything acknowledged before the call, by raft's ReadIndex; then
+    /// [`DriverHandle::read`] is linearizable. Answers the index.
+    pub async fn linearize(&self) -> Result<u64, ProposeError> {
+        let (reply, answer) = oneshot::channel();
+        self.wakes.send(Wake::Read(reply)).map_err(|_| stopped())?;
+        let index = answer.await.map_err(|_| stopped())??;
+        let mut applied = self.applied.clone();
+        applied
+            .wait_for(|applied| *applied >= index)
+            .await
+            .map_err(|_| stopped())?;
+        Ok(index)
+    }
+
+    /// Hands in a peer's message, already authenticated.
+    pub fn step(&self, message: Message) -> Result<(), ProposeError> {
+        self.wakes
+            .send(Wake::Message(Box::new(message)))
+            .map_err(|_| stopped())
+    }
+
+    /// Hands in the leader's snapshot: its message, and what was received of its file.
+    pub(crate) fn receive(
+        &self,
+        message: Box<Message>,
+        received: Received,
+    ) -> Result<(), ProposeError> {
+        self.wakes
+            .send(Wake::Received { message, received })
+            .map_err(|_| stopped())
+    }
+
+    /// Says whether a snapshot has reached a peer: raft sends it nothing more before.
+    pub(crate) fn snapshot_sent(&self, to: u64, arrived: bool) {
+        // A driver that has stopped wants to know nothing.
+        let _ = self.wakes.send(Wake::SnapshotSent { to, arrived });
+    }
+
+    /// Says that a peer cannot be reached.
+    pub(crate) fn unreachable(&self, peer: u64) {
+        let _ = self.wakes.send(Wake::Unreachable(peer));
+    }
+
+    /// Says that nobody listens at a peer's address.
+    pub(crate) fn gone(&self, peer: u64) {
+        let _ = self.wakes.send(Wake::Gone(peer));
+    }
+
+    /// Who leads, as far as this member knows.
+    pub fn role(&self) -> Role {
+        *self.role.borrow()
+    }
+
+    /// The file of a snapshot that holds everything acknowledged before the call.
+    pub async fn snapshot(&self) -> Result<File, ProposeError> {
+        let (reply, answer) = oneshot::channel();
+        self.wakes
+            .send(Wake::Snapshot(reply))
+            .map_err(|_| stopped())?;
+        let file = answer.await.map_err(|_| stopped())?;
+        file.map_err(|error| ProposeError::Refused(error.to_string()))
+    }
+
+    /// Index up to which the state is applied.
+    pub fn applied_index(&self) -> u64 {
+        *self.applied.borrow()
+    }
+
+    /// Follows the applied index.
+    pub fn watch(&self) -> watch::Receiver<u64> {
+        self.applied.clone()
+    }
+
+    /// Follows in which term this member leads, if it does.
+    pub fn watch_led_term(&self) -> watch::Receiver<Option<u64>> {
+        self.led_term.clone()
+    }
+
+    /// Follows who leads.
+    pub fn watch_role(&self) -> watch::Receiver<Role> {
+        self.role.clone()
+    }
+
+    /// Every applied command from now on, in order. A receiver that falls behind by more than
+    /// [`DriverConfig::event_buffer`] gets `Lagged` and must read the state anew; one that gets
+    /// `Closed` outlived the driver.
+    pub fn subscribe(&self) -> broadcast::Receiver<Applied> {
+        self.events
+            .upgrade()
+            .map_or_else(|| broadcast::channel(1).1, |events| events.subscribe())
+    }
+}
+
+fn stopped() -> ProposeError {
+    ProposeError::Unknown("the coordinator is stopping".to_owned())
+}

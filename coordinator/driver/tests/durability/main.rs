@@ -1,0 +1,386 @@
+//! What the driver and its store promise across crashes, damage and full disks, on real files.
+
+mod disks;
+
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::Event;
+use coordinator_driver::storage::StoreError;
+use coordinator_driver::{DriverConfig, DriverHandle, DriverThread, ProposeError, start};
+use platform_e2e::{Answer, Load};
+use platform_spec::TenantName;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+
+fn create(name: &str) -> Command {
+    Command::CreateTenant(commands::CreateTenant {
+        tenant: TenantName::new(name).expect("a valid name"),
+        parent: None,
+        weight: None,
+    })
+}
+
+fn open(folder: &Path) -> (DriverHandle, DriverThread) {
+    start(DriverConfig::new(folder)).expect("starts")
+}
+
+fn has(handle: &DriverHandle, name: &str) -> bool {
+    handle.read(|state| state.tenants().contains_key(name))
+}
+
+async fn propose(handle: &DriverHandle, name: &str) -> u64 {
+    let applied = handle
+        .propose("user:ana", Some(format!("key-{name}")), create(name))
+        .await
+        .expect("acknowledged");
+    assert!(
+        !matches!(applied.events[0], Event::Rejected { .. }),
+        "{:?}",
+        applied.events
+    );
+    applied.index
+}
+
+/// Creates tenants without end while `fault` breaks the store: `t3-17` is the 17th of the fourth proposer.
+async fn creating(handle: &DriverHandle, fault: impl AsyncFnOnce(&Load)) -> Load {
+    let create = async |proposer, number| {
+        let name = format!("t{proposer}-{number}");
+        let proposed = handle.propose("user:ana", Some(name.clone()), create(&name));
+        match proposed.await {
+            Ok(applied) => match &applied.events[0] {
+                Event::Rejected { refusal } => Answer::Failed(refusal.message.clone()),
+                _ => Answer::Kept(number),
+            },
+            Err(ProposeError::DiskFull { .. }) => Answer::Refused,
+            Err(error) => Answer::Failed(error.to_string()),
+        }
+    };
+    Load::during(8, create, fault).await
+}
+
+/// Compares what was acknowledged to each proposer with a state.
+fn is_all_in(kept: &[u64], handle: &DriverHandle) {
+    for (proposer, kept) in kept.iter().enumerate() {
+        for number in 1..=*kept {
+            let name = format!("t{proposer}-{number}");
+            assert!(has(handle, &name), "{name} was acknowledged");
+        }
+    }
+}
+
+/// What `kill -9` leaves: the files as they are, with nothing closed. A kill is one moment and a copy is
+/// not, so it is made again when a snapshot under way has written something meanwhile.
+fn killed(folder: &Path) -> tempfile::TempDir {
+    loop {
+        let before = written(folder);
+        let copy = tempfile::tempdir().expect("a folder");
+        copy_folder(folder, copy.path());
+        if written(folder) == before {
+            return copy;
+        }
+    }
+}
+
+/// Every file below a folder, with its length and when it was written last.
+fn written(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(folder).expect("readable").flatten() {
+        // One that has gone since is told by its absence.
+        let Ok(metadata) = entry.metadata() else {
+            continue;
+        };
+        if metadata.is_dir() {
+            files.extend(written(&entry.path()));
+        } else {
+            let modified = metadata.modified().expect("a file system with times");
+            files.insert(entry.path(), (metadata.len(), modified));
+        }
+    }
+    files
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).expect("a folder");
+    for entry in std::fs::read_dir(from).expect("readable") {
+        let entry = entry.expect("readable");
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_folder(&entry.path(), &target);
+        } else {
+            // One that has gone since makes the copy void: its maker looks again.
+            match std::fs::copy(entry.path(), target) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                copied => drop(copied.expect("copies")),
+            }
+        }
+    }
+}
+
+fn log_file(folder: &Path) -> PathBuf {
+    let mut files: Vec<_> = std::fs::read_dir(folder.join("log"))
+        .expect("readable")
+        .map(|entry| entry.expect("readable").path())
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "raftlog")
+        })
+        .collect();
+    files.sort();
+    files.pop().expect("a log file")
+}
+
+/// Where the written part of a log file ends: the rest is zeros allocated ahead.
+fn written_end(bytes: &[u8]) -> usize {
+    bytes
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |last| last + 1)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_acknowledged_command_of_many_proposers_survives_kill_9_with_the_same_state() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (handle, _thread) = open(folder.path());
+    let mut proposers = Vec::new();
+    for proposer in 0..32 {
+        let handle = handle.clone();
+        proposers.push(tokio::spawn(async move {
+            for number in 0..20 {
+                propose(&handle, &format!("t{proposer}-{number}")).await;
+            }
+        }));
+    }
+    for proposer in proposers {
+        proposer.await.expect("finishes");
+    }
+    let digest = handle.read(|state| state.digest());
+    let copy = killed(folder.path());
+    let (again, _thread_again) = open(copy.path());
+    for proposer in 0..32 {
+        for number in 0..20 {
+            assert!(has(&again, &format!("t{proposer}-{number}")));
+        }
+    }
+    assert_eq!(again.read(|state| state.digest()), digest);
+    propose(&again, "after").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_at_any_moment_under_load_nothing_acknowledged_is_missing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut config = DriverConfig::new(folder.path());
+    config.snapshot_after_entries = 50;
+    config.keep_entries = 10;
+    let (handle, _thread) = start(config).expect("starts");
+    let load = creating(&handle, async |load| {
+        for _ in 0..5 {
+            load.is_kept().await;
+            let before = load.kept();
+            if let Some(copy) = killed_amid_writes(folder.path()) {
+                let (again, _thread_again) = open(copy.path());
+                is_all_in(&before, &again);
+            }
+        }
+    });
+    assert_eq!(load.await.failures(), [] as [&str; 0]);
+}
+
+/// A copy taken file by file is no instant of one disk: only the log alone may be copied while it grows, so the
+/// snapshots are taken along first. `None` where one was made meanwhile.
+fn killed_amid_writes(folder: &Path) -> Option<tempfile::TempDir> {
+    let listed = || {
+        let mut names: Vec<_> = std::fs::read_dir(folder.join("snapshots"))
+            .expect("readable")
+            .flatten()
+            .map(|entry| entry.file_name())
+            .collect();
+        names.sort();
+        names
+    };
+    let snapshots = listed();
+    let copy = tempfile::tempdir().expect("a folder");
+    std::fs::create_dir(copy.path().join("log")).expect("a folder");
+    std::fs::copy(folder.join("synced"), copy.path().join("synced")).expect("copies");
+    std::fs::create_dir(copy.path().join("snapshots")).expect("a folder");
+    for name in &snapshots {
+        let from = folder.join("snapshots").join(name);
+        std::fs::copy(from, copy.path().join("snapshots").join(name)).ok()?;
+    }
+    copy_folder(&folder.join("log"), &copy.path().join("log"));
+    (listed() == snapshots).then_some(copy)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_and_the_log_behind_it_restore_the_same_state_and_the_log_is_let_go() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut config = DriverConfig::new(folder.path());
+    config.snapshot_after_entries = 100;
+    config.keep_entries = 8;
+    let (handle, thread) = start(config).expect("starts");
+    for number in 0..250 {
+        propose(&handle, &format!("t{number}")).await;
+    }
+    let digest = handle.read(|state| state.digest());
+    // Joins the loop; a snapshot under way finishes on its own and is waited for by the listing below.
+    drop(thread);
+    let snapshots = || {
+        std::fs::read_dir(folder.path().join("snapshots"))
+            .expect("readable")
+            .flatten()
+            .filter_map(|entry| entry.path().file_stem()?.to_str()?.parse::<u64>().ok())
+            .max()
+    };
+    assert!(
+        snapshots().expect("a snapshot") > 1,
+        "a later one than the founding one"
+    );
+    let copy = killed(folder.path());
+    let (again, _thread) = open(copy.path());
+    assert_eq!(again.read(|state| state.digest()), digest);
+    // The same key gives the same answer, from before the snapshot too.
+    let repeated = again
+        .propose("user:ana", Some("key-t1".to_owned()), create("t1"))
+        .await
+        .expect("acknowledged");
+    assert!(
+        !matches!(repeated.events[0], Event::Rejected { .. }),
+        "{:?}",
+        repeated.events
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_torn_tail_is_cut_and_a_corrupt_middle_refuses_to_start_with_nothing_destroyed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (handle, _thread) = open(folder.path());
+    for number in 0..20 {
+        propose(&handle, &format!("t{number}")).await;
+    }
+    let copy = killed(folder.path());
+    let file = log_file(copy.path());
+    let clean = std::fs::read(&file).expect("readable");
+    let end = written_end(&clean);
+
+    // Half of a write that was never acknowledged.
+    let mut torn = clean.clone();
+    let garbage: Vec<u8> = (0..300u32).map(|number| (number * 7 + 13) as u8).collect();
+    torn[end..end + garbage.len()].copy_from_slice(&garbage);
+    std::fs::write(&file, &torn).expect("writes");
+    let (again, thread) = open(copy.path());
+    assert!(has(&again, "t19"));
+    propose(&again, "later").await;
+    drop((again, thread));
+    let (again, thread) = open(copy.path());
+    assert!(has(&again, "later"));
+    drop((again, thread));
+
+    // One bit gone bad amid acknowledged commands, wherever it is behind the header of the file.
+    for position in (96..end).step_by(end / 12) {
+        let copy = killed(folder.path());
+        let file = log_file(copy.path());
+        let mut rotten = std::fs::read(&file).expect("readable");
+        rotten[position] ^= 1;
+        std::fs::write(&file, &rotten).expect("writes");
+        let refused = start(DriverConfig::new(copy.path()))
+            .err()
+            .unwrap_or_else(|| panic!("bit at {position} unseen"));
+        assert!(matches!(refused, StoreError::Damaged { .. }), "{refused}");
+        let left = std::fs::read(&file).expect("readable");
+        assert!(
+            left[..end] == rotten[..end],
+            "nothing but zeros was cut off"
+        );
+    }
+    // Cut short, or gone.
+    for cut in [Some(end / 2), None] {
+        let copy = killed(folder.path());
+        let file = log_file(copy.path());
+        match cut {
+            Some(length) => std::fs::write(&file, &clean[..length]).expect("writes"),
+            None => std::fs::remove_file(&file).expect("removes"),
+        }
+        assert!(matches!(
+            start(DriverConfig::new(copy.path())),
+            Err(StoreError::Damaged { .. })
+        ));
+    }
+    // The snapshot has rotted.
+    let copy = killed(folder.path());
+    let snapshot = copy
+        .path()
+        .join("snapshots")
+        .join(format!("{:020}.snap", 1));
+    let whole = std::fs::read(&snapshot).expect("readable");
+    let mut rotten = whole.clone();
+    rotten[20] ^= 1;
+    for damaged in [&rotten[..], &whole[..whole.len() - 1], &whole[..9], &[]] {
+        std::fs::write(&snapshot, damaged).expect("writes");
+        let refused = start(DriverConfig::new(copy.path())).err();
+        let refused = refused.expect("it is damaged").to_string();
+        assert!(
+            refused.contains(".snap is damaged") && refused.contains("from a backup"),
+            "{refused}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_jumps_back_takes_no_stamp_back_and_time_goes_on() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let clock = Arc::new(AtomicU64::new(5_000_000));
+    let steady_clock = Arc::new(AtomicU64::new(0));
+    let config = || {
+        let mut config = DriverConfig::new(folder.path());
+        let (clock, steady_clock) = (clock.clone(), steady_clock.clone());
+        config.clock = Arc::new(move || clock.load(Ordering::SeqCst));
+        config.steady_clock = Arc::new(move || steady_clock.load(Ordering::SeqCst));
+        config
+    };
+    let (handle, thread) = start(config()).expect("starts");
+    propose(&handle, "first").await;
+    assert_eq!(handle.read(|state| state.time_us()), 5_000_000);
+    clock.store(1_000_000, Ordering::SeqCst);
+    propose(&handle, "second").await;
+    assert_eq!(handle.read(|state| state.time_us()), 5_000_000);
+    steady_clock.store(1_000, Ordering::SeqCst);
+    propose(&handle, "third").await;
+    assert_eq!(handle.read(|state| state.time_us()), 5_000_990);
+    drop((handle, thread));
+    let (handle, _thread) = start(config()).expect("starts");
+    propose(&handle, "fourth").await;
+    assert_eq!(handle.read(|state| state.time_us()), 5_000_990);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscribers_hear_each_index_once_in_order_and_a_slow_one_is_told_that_it_lags() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut config = DriverConfig::new(folder.path());
+    config.event_buffer = 64;
+    let (handle, _thread) = start(config).expect("starts");
+    let mut prompt = handle.subscribe();
+    let mut slow = handle.subscribe();
+    let mut last = handle.applied_index();
+    for number in 0..100 {
+        let index = propose(&handle, &format!("t{number}")).await;
+        let heard = prompt.recv().await.expect("in time");
+        assert_eq!(heard.index, index);
+        assert!(heard.index > last);
+        last = heard.index;
+    }
+    assert!(matches!(
+        slow.recv().await,
+        Err(tokio::sync::broadcast::error::RecvError::Lagged(_))
+    ));
+    assert_eq!(handle.linearize().await.expect("leads"), last);
+    assert_eq!(*handle.watch().borrow(), last);
+}
+
+#[test]
+fn a_second_opening_of_the_same_folder_is_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let _first = open(folder.path());
+    assert!(start(DriverConfig::new(folder.path())).is_err());
+}

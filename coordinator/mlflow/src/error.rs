@@ -1,0 +1,109 @@
+//! Errors as MLflow's clients read them: a code of MLflow's, and a message.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use coordinator_api::server::ApiError;
+use coordinator_services::credentials::secrets::NoRandomness;
+use coordinator_tracking::{BlobError, TrackingError};
+use serde_json::json;
+
+/// An answer that is an error.
+#[derive(Debug)]
+pub struct Failure {
+    status: StatusCode,
+    code: &'static str,
+    message: String,
+}
+
+impl Failure {
+    fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
+        Self {
+            status,
+            code,
+            message: message.into(),
+        }
+    }
+
+    /// The request itself is wrong.
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "INVALID_PARAMETER_VALUE", message)
+    }
+
+    /// There is nothing of that name.
+    pub fn missing(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST", message)
+    }
+
+    /// There is no such run, model or other thing.
+    pub fn unknown(what: &str, name: &str) -> Self {
+        let shown: String = name.chars().take(80).collect();
+        Self::missing(format!("{what} {shown:?} does not exist"))
+    }
+
+    /// There is something of that name.
+    pub fn exists(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "RESOURCE_ALREADY_EXISTS", message)
+    }
+
+    /// Clients fall back to an older endpoint when they read this code.
+    pub fn no_endpoint() -> Self {
+        Self::new(
+            StatusCode::NOT_FOUND,
+            "ENDPOINT_NOT_FOUND",
+            "the platform does not have this endpoint of MLflow",
+        )
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let body = json!({ "error_code": self.code, "message": self.message });
+        (self.status, Json(body)).into_response()
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        let code = match error.status {
+            StatusCode::UNAUTHORIZED => "UNAUTHENTICATED",
+            StatusCode::FORBIDDEN => "PERMISSION_DENIED",
+            StatusCode::NOT_FOUND => "RESOURCE_DOES_NOT_EXIST",
+            StatusCode::CONFLICT => "RESOURCE_CONFLICT",
+            StatusCode::SERVICE_UNAVAILABLE => "TEMPORARILY_UNAVAILABLE",
+            status if status.is_client_error() => "INVALID_PARAMETER_VALUE",
+            _ => "INTERNAL_ERROR",
+        };
+        let body = error.body;
+        let allowed = body.allowed.map(|allowed| format!("; allowed: {allowed}"));
+        let hint = body.hint.map(|hint| format!("; {hint}"));
+        let message = [Some(body.message), allowed, hint];
+        Self::new(
+            error.status,
+            code,
+            message.into_iter().flatten().collect::<String>(),
+        )
+    }
+}
+
+impl From<TrackingError> for Failure {
+    fn from(error: TrackingError) -> Self {
+        match error {
+            TrackingError::Missing(why) => Self::missing(why),
+            TrackingError::Exists(why) => Self::exists(why),
+            other => ApiError::from(other).into(),
+        }
+    }
+}
+
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Self {
+        ApiError::from(error).into()
+    }
+}
+
+impl From<NoRandomness> for Failure {
+    fn from(error: NoRandomness) -> Self {
+        ApiError::from(error).into()
+    }
+}

@@ -1,0 +1,105 @@
+//! The stored file lists of runs, logged models and traces.
+
+use crate::error::Failure;
+use crate::locations::{Owner, Place, entries};
+use coordinator_api::server::App;
+use coordinator_tracking::{Artifact, Edits, Which};
+use futures::TryStreamExt as _;
+use serde_json::{Value, json};
+
+/// Files of logged models and traces, by what they belong to and their path.
+const KIND: &str = "file";
+
+/// The content address of the file at a place.
+pub(crate) async fn address_at(app: &App, place: &Place) -> Result<Option<String>, Failure> {
+    match &place.owner {
+        Owner::Run(run) => Ok(app.tracking.artifact(run, &place.path).await?),
+        Owner::Model(id) | Owner::Trace(id) => {
+            let id = format!("{id}/{}", place.path);
+            let found = app.tracking.documents(KIND, Which::One(&id)).await?.pop();
+            let file = found.map(|file| file.read::<Artifact>()).transpose()?;
+            Ok(file.map(|file| file.sha256))
+        }
+    }
+}
+
+/// All files of something, by path.
+pub async fn files_of(app: &App, owner: &Owner) -> Result<Vec<Artifact>, Failure> {
+    match owner {
+        Owner::Run(run) => Ok(app.tracking.artifacts(run).await?),
+        Owner::Model(id) | Owner::Trace(id) => {
+            let found = app.tracking.documents(KIND, Which::Of(id)).await?;
+            let mut files: Vec<Artifact> = found
+                .iter()
+                .map(|file| file.read())
+                .collect::<Result<_, _>>()?;
+            files.sort_by(|one, other| one.path.cmp(&other.path));
+            Ok(files)
+        }
+    }
+}
+
+pub(crate) async fn keep(app: &App, place: &Place, file: Artifact) -> Result<(), Failure> {
+    match &place.owner {
+        Owner::Run(run) => app.tracking.keep_artifact(run, file).await?,
+        Owner::Model(id) | Owner::Trace(id) => {
+            let (id, scope) = (format!("{id}/{}", file.path), id.clone());
+            let name = id.clone();
+            let put = move |_, _| Ok((Edits::default().put(id, scope, &file)?, ()));
+            app.tracking
+                .change_documents(KIND, Which::One(&name), put)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn forget(app: &App, owner: &Owner, paths: Vec<String>) -> Result<(), Failure> {
+    match owner {
+        Owner::Run(run) => app.tracking.remove_artifacts(run, paths).await?,
+        Owner::Model(id) | Owner::Trace(id) => {
+            let scope = id.clone();
+            let remove = move |_, _| {
+                let paths = paths.into_iter();
+                let edits = paths.fold(Edits::default(), |edits, path| {
+                    edits.remove(format!("{scope}/{path}"))
+                });
+                Ok((edits, ()))
+            };
+            app.tracking
+                .change_documents(KIND, Which::Of(id), remove)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Forgets all files of a logged model or a trace that is gone.
+pub async fn forget_all(app: &App, owner: &Owner) -> Result<(), Failure> {
+    let files = files_of(app, owner).await?;
+    forget(
+        app,
+        owner,
+        files.into_iter().map(|file| file.path).collect(),
+    )
+    .await
+}
+
+/// Files and folders in a folder, with `before` before their paths.
+pub fn listed(files: &[Artifact], folder: &str, before: &str) -> Vec<Value> {
+    let files = files
+        .iter()
+        .map(|file| (file.path.as_str(), file.size_bytes));
+    let found = entries(files, folder).into_iter();
+    found
+        .map(|(path, size_bytes)| {
+            let path = format!("{before}{path}");
+            match size_bytes {
+                Some(size_bytes) => {
+                    json!({ "path": path, "is_dir": false, "file_size": size_bytes })
+                }
+                None => json!({ "path": path, "is_dir": true }),
+            }
+        })
+        .collect()
+}

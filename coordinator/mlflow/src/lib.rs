@@ -1,0 +1,170 @@
+//! The REST API of MLflow's tracking server, on the stores that the platform has: code that speaks to MLflow works with
+//! the platform's address in `MLFLOW_TRACKING_URI` and a token in `MLFLOW_TRACKING_TOKEN`.
+//!
+//! Runs are the tracked runs of `/v1/tracking`, and models are those of its registry. What only MLflow knows (experiments,
+//! logged models, traces) is kept in documents beside them. Changes are authorised and audited by the native API's code.
+//! Behaviour that clients rely on is that of MLflow 3.18.
+
+mod artifacts;
+mod entities;
+mod error;
+mod experiments;
+mod files;
+mod inputs;
+mod locations;
+mod logged_models;
+mod logging;
+mod manifest;
+mod metric;
+mod model_versions;
+mod registered_models;
+mod registry;
+mod request;
+mod runs;
+mod traces;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, MethodRouter};
+use coordinator_api::ExtraRoutes;
+use coordinator_api::server::boxed_handler::{get, on};
+use coordinator_api::server::{ApiError, App};
+use error::Failure;
+use logging::{log_inputs, log_outputs};
+use model_versions::{by_alias, download_uri, latest, transition};
+use registered_models::{
+    create, delete, delete_alias, delete_tag, rename, search, set_alias, set_tag, show, update,
+};
+use runs::VERSION;
+
+/// Every route of the MLflow API.
+pub fn routes() -> ExtraRoutes {
+    let authenticated = Router::new()
+        .nest("/api/{api}/mlflow", service(tracking_routes()))
+        .nest("/ajax-api/{api}/mlflow", service(tracking_routes()))
+        .nest("/api/{api}/mlflow-artifacts", service(artifact_routes()))
+        .nest(
+            "/ajax-api/{api}/mlflow-artifacts",
+            service(artifact_routes()),
+        )
+        .route("/get-artifact", get(artifacts::of_run));
+    // Clients identify the server by these.
+    let public = Router::new()
+        .route("/version", get(async || VERSION))
+        .route("/health", get(async || "OK"));
+    ExtraRoutes {
+        authenticated,
+        public,
+    }
+}
+
+fn service(routes: Vec<Route>) -> Router<App> {
+    routes
+        .into_iter()
+        .fold(Router::new(), |router, (_, path, handler)| {
+            router.route(path, handler)
+        })
+        .fallback(async || Failure::no_endpoint())
+        .layer(middleware::from_fn(to_the_end))
+}
+
+/// Some changes take several steps. A client that leaves must not cut them off between two.
+async fn to_the_end(request: Request, next: Next) -> Response {
+    let answered = tokio::spawn(next.run(request)).await;
+    answered.unwrap_or_else(|error| ApiError::internal(error.to_string()).into_response())
+}
+
+/// Method, path and handler. Routes are listed so that tests can check that they cover all of them.
+type Route = (&'static str, &'static str, MethodRouter<App>);
+
+macro_rules! routes {
+    ($($method:ident $path:literal => $handler:path,)*) => {
+        vec![$((stringify!($method), $path, on(MethodFilter::$method, $handler)),)*]
+    };
+}
+
+/// Routes below `mlflow-artifacts`.
+pub fn artifact_routes() -> Vec<Route> {
+    routes! {
+        GET "/artifacts" => artifacts::list,
+        GET "/artifacts/{*path}" => artifacts::read,
+        PUT "/artifacts/{*path}" => artifacts::write,
+        DELETE "/artifacts/{*path}" => artifacts::remove,
+    }
+}
+
+/// Routes below `mlflow`.
+pub fn tracking_routes() -> Vec<Route> {
+    routes! {
+        GET "/server-info" => runs::server_info,
+        POST "/experiments/create" => experiments::create,
+        GET "/experiments/get" => experiments::show,
+        GET "/experiments/get-by-name" => experiments::by_name,
+        GET "/experiments/search" => experiments::search,
+        POST "/experiments/search" => experiments::search,
+        POST "/experiments/update" => experiments::rename,
+        POST "/experiments/delete" => experiments::delete,
+        POST "/experiments/restore" => experiments::restore,
+        POST "/experiments/set-experiment-tag" => experiments::set_tag,
+        POST "/experiments/delete-experiment-tag" => experiments::delete_tag,
+        POST "/runs/create" => runs::create,
+        GET "/runs/get" => runs::show,
+        POST "/runs/search" => runs::search,
+        POST "/runs/update" => runs::update,
+        POST "/runs/delete" => runs::delete,
+        POST "/runs/restore" => runs::restore,
+        POST "/runs/log-metric" => logging::metric,
+        POST "/runs/log-parameter" => logging::param,
+        POST "/runs/log-batch" => logging::batch,
+        POST "/runs/set-tag" => logging::set_tag,
+        POST "/runs/delete-tag" => logging::delete_tag,
+        POST "/runs/log-model" => logging::model,
+        POST "/runs/log-inputs" => log_inputs,
+        POST "/runs/outputs" => log_outputs,
+        GET "/metrics/get-history" => runs::history,
+        GET "/artifacts/list" => artifacts::list_of_run,
+        POST "/logged-models" => logged_models::create,
+        POST "/logged-models/search" => logged_models::search,
+        GET "/logged-models/{model_id}" => logged_models::show,
+        PATCH "/logged-models/{model_id}" => logged_models::finalize,
+        DELETE "/logged-models/{model_id}" => logged_models::delete,
+        POST "/logged-models/{model_id}/params" => logged_models::log_params,
+        PATCH "/logged-models/{model_id}/tags" => logged_models::set_tags,
+        DELETE "/logged-models/{model_id}/tags/{tag_key}" => logged_models::delete_tag,
+        GET "/logged-models/{model_id}/artifacts/directories" => logged_models::list_files,
+        POST "/registered-models/create" => create,
+        GET "/registered-models/get" => show,
+        GET "/registered-models/search" => search,
+        PATCH "/registered-models/update" => update,
+        POST "/registered-models/rename" => rename,
+        DELETE "/registered-models/delete" => delete,
+        POST "/registered-models/set-tag" => set_tag,
+        DELETE "/registered-models/delete-tag" => delete_tag,
+        GET "/registered-models/alias" => by_alias,
+        POST "/registered-models/alias" => set_alias,
+        DELETE "/registered-models/alias" => delete_alias,
+        GET "/registered-models/get-latest-versions" => latest,
+        POST "/registered-models/get-latest-versions" => latest,
+        POST "/model-versions/create" => model_versions::create,
+        GET "/model-versions/get" => model_versions::show,
+        GET "/model-versions/search" => model_versions::search,
+        PATCH "/model-versions/update" => model_versions::update,
+        POST "/model-versions/transition-stage" => transition,
+        DELETE "/model-versions/delete" => model_versions::delete,
+        GET "/model-versions/get-download-uri" => download_uri,
+        POST "/model-versions/set-tag" => model_versions::set_tag,
+        DELETE "/model-versions/delete-tag" => model_versions::delete_tag,
+        POST "/traces" => traces::start,
+        POST "/traces/search" => traces::search,
+        POST "/traces/batchGetInfos" => traces::several,
+        POST "/traces/delete-traces" => traces::delete,
+        GET "/traces/{trace_id}" => traces::show,
+        PATCH "/traces/{trace_id}/tags" => traces::set_tag,
+        DELETE "/traces/{trace_id}/tags" => traces::delete_tag,
+        POST "/traces/{trace_id}/assessments" => traces::assess,
+        PATCH "/traces/{trace_id}/assessments/{assessment_id}" => traces::change_assessment,
+        DELETE "/traces/{trace_id}/assessments/{assessment_id}" => traces::delete_assessment,
+    }
+}

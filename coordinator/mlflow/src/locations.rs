@@ -1,0 +1,132 @@
+//! Where files of runs, logged models and traces are: `EXPERIMENT/RUN/artifacts/PATH`, `EXPERIMENT/models/ID/artifacts/PATH`
+//! and `EXPERIMENT/traces/ID/artifacts/PATH`. Clients ask for nothing but what an answer has named.
+
+use crate::error::Failure;
+use coordinator_tracking::{check_path, is_tracked_run};
+
+/// What files belong to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Owner {
+    /// A run.
+    Run(String),
+    /// A logged model.
+    Model(String),
+    /// A trace.
+    Trace(String),
+}
+
+/// A file or a folder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place {
+    /// Whose it is.
+    pub owner: Owner,
+    /// Path within, empty for everything.
+    pub path: String,
+}
+
+/// Refuses a path that leads out of where it belongs.
+pub fn check_inner(path: &str) -> Result<(), Failure> {
+    match path {
+        "" => Ok(()),
+        path => check_path(path).map_err(Failure::invalid),
+    }
+}
+
+impl Place {
+    /// Reads a path below `mlflow-artifacts:/`. `None`: nothing can be there.
+    pub fn parse(path: &str) -> Result<Option<Self>, Failure> {
+        let path = path.strip_suffix('/').unwrap_or(path);
+        check_inner(path)?;
+        let parts: Vec<&str> = path.splitn(5, '/').collect();
+        let (owner, path) = match parts.as_slice() {
+            [_, "models", id, "artifacts", path @ ..] => (Owner::Model((*id).to_owned()), path),
+            [_, "traces", id, "artifacts", path @ ..] => (Owner::Trace((*id).to_owned()), path),
+            [_, run, "artifacts", path @ ..] if is_tracked_run(run) => {
+                (Owner::Run((*run).to_owned()), path)
+            }
+            _ => return Ok(None),
+        };
+        let path = path.join("/");
+        Ok(Some(Self { owner, path }))
+    }
+}
+
+/// What the paths of all that is in a folder begin with.
+pub fn beneath(folder: &str) -> String {
+    match folder {
+        "" => String::new(),
+        folder => format!("{folder}/"),
+    }
+}
+
+/// What is in a folder, from the paths of all files: each file with its size, and each folder once.
+pub fn entries<'a>(
+    files: impl Iterator<Item = (&'a str, u64)>,
+    folder: &str,
+) -> Vec<(&'a str, Option<u64>)> {
+    let mut found: Vec<(&str, Option<u64>)> = Vec::new();
+    for (path, size_bytes) in files {
+        let inner = match folder {
+            "" => Some(path),
+            folder => path
+                .strip_prefix(folder)
+                .and_then(|rest| rest.strip_prefix('/')),
+        };
+        let Some(inner) = inner else {
+            continue;
+        };
+        let entry = match inner.split_once('/') {
+            None => (inner, Some(size_bytes)),
+            Some((folder, _)) => (folder, None),
+        };
+        if !found.contains(&entry) {
+            found.push(entry);
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_name_what_they_belong_to() {
+        let place = |text| Place::parse(text).unwrap();
+        let of_run = |path: &str| Place {
+            owner: Owner::Run("run-17".to_owned()),
+            path: path.to_owned(),
+        };
+        assert_eq!(
+            place("0/run-17/artifacts/a/b/c.txt"),
+            Some(of_run("a/b/c.txt"))
+        );
+        assert_eq!(place("0/run-17/artifacts"), Some(of_run("")));
+        let of_model = Place {
+            owner: Owner::Model("m-1".to_owned()),
+            path: "data/model.pkl".to_owned(),
+        };
+        assert_eq!(
+            place("3/models/m-1/artifacts/data/model.pkl"),
+            Some(of_model)
+        );
+        assert_eq!(place("else/where"), None);
+        for bad in ["../x", "/x", "0/run-17/artifacts/../../x", ""] {
+            assert!(Place::parse(bad).is_err() || bad.is_empty(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_folder_lists_what_is_directly_in_it() {
+        let files = [("a.txt", 1), ("d/e/f", 2), ("d/g", 3), ("dd", 4)];
+        assert_eq!(
+            entries(files.into_iter(), ""),
+            [("a.txt", Some(1)), ("d", None), ("dd", Some(4))]
+        );
+        assert_eq!(
+            entries(files.into_iter(), "d"),
+            [("e", None), ("g", Some(3))]
+        );
+        assert_eq!(entries(files.into_iter(), "a.txt"), []);
+    }
+}

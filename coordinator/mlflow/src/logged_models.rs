@@ -1,0 +1,542 @@
+//! Logged models: models that a run has saved, registered or not, with metrics of their own.
+
+use crate::entities::{Tags, answer, ms, number, pairs, searched, without_nothing};
+use crate::error::Failure;
+use crate::experiments;
+use crate::files::{files_of, forget_all, listed};
+use crate::locations::{Owner, beneath, check_inner};
+use crate::metric::Metric;
+use crate::request::{Ask, Page, Pair, Texts, map};
+use axum::Json;
+use coordinator_admission::policy::Role;
+use coordinator_api::server::Call;
+use coordinator_api::tracking::changes::Resource;
+use coordinator_services::credentials::secrets::random_hex;
+use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Order, compare};
+use coordinator_tracking::{Document, Edits, TrackingError, Which};
+use futures::TryFutureExt as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const KIND: &str = "logged-model";
+/// What the id of a logged model starts with.
+pub const ID_PREFIX: &str = "m-";
+/// The tag that MLflow's client sets when it registers a logged model, which may be a colleague's.
+const VERSIONS_TAG: &str = "mlflow.modelVersions";
+const PAGE: usize = 100;
+const LARGEST_PAGE: usize = 1_000;
+
+const GRAMMAR: Grammar = Grammar {
+    attributes: &[
+        ("model_id", "id", Kind::Id),
+        ("name", "name", Kind::Id),
+        ("model_type", "type", Kind::Text),
+        ("status", "status", Kind::Text),
+        ("source_run_id", "run", Kind::Id),
+        ("creation_time", "created", Kind::Number),
+        ("creation_timestamp", "created", Kind::Number),
+        ("last_updated_timestamp", "changed", Kind::Number),
+    ],
+    has_metrics: true,
+    has_params: true,
+    has_datasets: false,
+    is_strict: true,
+};
+
+/// A metric of a model.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Measured {
+    key: String,
+    /// As bits: JSON has no digits for some numbers.
+    bits: u64,
+    at_ms: i64,
+    step: i64,
+    run: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dataset: Option<(String, String)>,
+}
+
+impl Measured {
+    fn json(&self, model: &str) -> Value {
+        let (name, digest) = self.dataset.clone().unzip();
+        without_nothing(json!({
+            "key": self.key,
+            "value": number(f64::from_bits(self.bits)),
+            "timestamp": self.at_ms,
+            "step": self.step,
+            "run_id": self.run,
+            "model_id": model,
+            "dataset_name": name,
+            "dataset_digest": digest,
+        }))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Content {
+    tenant: String,
+    user: String,
+    experiment: String,
+    location: String,
+    name: String,
+    #[serde(default)]
+    model_type: Option<String>,
+    #[serde(default)]
+    run: Option<String>,
+    status: String,
+    #[serde(default)]
+    tags: Tags,
+    #[serde(default)]
+    params: Tags,
+    #[serde(default)]
+    metrics: Vec<Measured>,
+    changed_us: u64,
+}
+
+/// A logged model.
+#[derive(Debug, Clone)]
+pub struct LoggedModel {
+    id: String,
+    created_us: u64,
+    content: Content,
+}
+
+impl LoggedModel {
+    fn of(document: Document) -> Result<Self, TrackingError> {
+        let content = document.read()?;
+        Ok(Self {
+            id: document.id,
+            created_us: document.created_us,
+            content,
+        })
+    }
+
+    /// Its owner.
+    pub fn resource(&self) -> Resource {
+        Resource::new(&self.id, &self.content.user, &self.content.tenant)
+    }
+
+    /// The run that has saved it.
+    pub fn run(&self) -> Option<&str> {
+        self.content.run.as_deref()
+    }
+
+    /// Where its files are.
+    pub fn location(&self) -> &str {
+        &self.content.location
+    }
+
+    fn json(&self) -> Value {
+        let one = &self.content;
+        let metrics = one.metrics.iter().map(|metric| metric.json(&self.id));
+        json!({
+            "info": without_nothing(json!({
+                "model_id": self.id,
+                "experiment_id": one.experiment,
+                "name": one.name,
+                "creation_timestamp_ms": ms(self.created_us),
+                "last_updated_timestamp_ms": ms(one.changed_us),
+                "artifact_uri": one.location,
+                "status": one.status,
+                "model_type": one.model_type,
+                "source_run_id": one.run,
+                "tags": pairs(&one.tags),
+            })),
+            "data": without_nothing(json!({
+                "params": pairs(&one.params),
+                "metrics": metrics.collect::<Vec<_>>(),
+            })),
+        })
+    }
+}
+
+/// A model with the data sets whose metrics count.
+struct Candidate<'a> {
+    model: &'a LoggedModel,
+    datasets: &'a [Dataset],
+}
+
+impl Entity for Candidate<'_> {
+    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
+        let (model, one) = (self.model, &self.model.content);
+        match field {
+            Field::Attribute("id") => Some(Cell::text(&model.id)),
+            Field::Attribute("name") => Some(Cell::text(&one.name)),
+            Field::Attribute("type") => one.model_type.as_deref().map(Cell::text),
+            Field::Attribute("status") => {
+                let status = one.status.strip_prefix("LOGGED_MODEL_");
+                Some(Cell::text(status.unwrap_or(&one.status)))
+            }
+            Field::Attribute("run") => one.run.as_deref().map(Cell::text),
+            Field::Attribute("created") => Some(Cell::Number(ms(model.created_us) as f64)),
+            Field::Attribute("changed") => Some(Cell::Number(ms(one.changed_us) as f64)),
+            Field::Tag(name) => one.tags.get(name).map(Cell::text),
+            Field::Param(name) => one.params.get(name).map(Cell::text),
+            Field::Metric(name) => {
+                let counts = |metric: &&Measured| {
+                    metric.key == *name
+                        && (self.datasets.is_empty()
+                            || self.datasets.iter().any(|dataset| dataset.is_of(metric)))
+                };
+                let newest = one.metrics.iter().filter(counts);
+                let newest = newest.max_by_key(|metric| (metric.step, metric.at_ms));
+                newest.map(|metric| Cell::Number(f64::from_bits(metric.bits)))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A logged model that the caller may see.
+pub async fn find(call: &Call, id: &str) -> Result<LoggedModel, Failure> {
+    let found = call.app.tracking.documents(KIND, Which::One(id)).await?;
+    let found = found.into_iter().next().map(LoggedModel::of).transpose()?;
+    let found = found.filter(|one| call.identity.may_see_named(&one.content.tenant));
+    found.ok_or_else(|| Failure::unknown("logged model", id))
+}
+
+/// The owner of a logged model that the caller may see.
+async fn resource(call: &Call, id: &str) -> Result<Resource, Failure> {
+    call.identity.require(Role::Member)?;
+    Ok(find(call, id).await?.resource())
+}
+
+/// Stores a change that the caller has authorised.
+async fn change(
+    call: &Call,
+    id: &str,
+    change: impl FnOnce(&mut Content) -> Result<(), TrackingError> + Send + 'static,
+) -> Result<LoggedModel, Failure> {
+    let store = |found: Vec<Document>, _| {
+        let gone = || TrackingError::Missing("the logged model was deleted".to_owned());
+        let document = found.into_iter().next().ok_or_else(gone)?;
+        let scope = document.scope.clone();
+        let mut model = LoggedModel::of(document)?;
+        change(&mut model.content)?;
+        model.content.changed_us = coordinator_driver::now_us();
+        Ok((
+            Edits::default().put(&model.id, scope, &model.content)?,
+            model,
+        ))
+    };
+    Ok(call
+        .app
+        .tracking
+        .change_documents(KIND, Which::One(id), store)
+        .await?)
+}
+
+fn shown(model: &LoggedModel) -> Json<Value> {
+    answer(json!({ "model": model.json() }))
+}
+
+/// A logged model to create.
+#[derive(Deserialize)]
+pub struct New {
+    experiment_id: String,
+    name: Option<String>,
+    model_type: Option<String>,
+    source_run_id: Option<String>,
+    #[serde(default)]
+    params: Vec<Pair>,
+    #[serde(default)]
+    tags: Vec<Pair>,
+}
+
+/// POST logged-models.
+pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
+    let Call { app, identity } = &call;
+    identity.require(Role::Member)?;
+    let experiment = experiments::find(app, identity, &new.experiment_id).await?;
+    experiment.require_active()?;
+    let id = format!("{ID_PREFIX}{}", random_hex::<16>()?);
+    let location = experiment.location();
+    let content = Content {
+        tenant: identity.tenant.to_string(),
+        user: identity.user.to_string(),
+        location: format!("{}/models/{id}/artifacts", location.trim_end_matches('/')),
+        name: new.name.unwrap_or_else(|| id.clone()),
+        model_type: new.model_type,
+        run: new.source_run_id.filter(|run| !run.is_empty()),
+        status: "LOGGED_MODEL_PENDING".to_owned(),
+        tags: map(new.tags),
+        params: map(new.params),
+        metrics: Vec::new(),
+        changed_us: coordinator_driver::now_us(),
+        experiment: experiment.id,
+    };
+    let (document, scope) = (id.clone(), experiments::scope(&call, &content.experiment));
+    let put = move |_, _| Ok((Edits::default().put(&document, scope, &content)?, ()));
+    app.tracking
+        .change_documents(KIND, Which::One(&id), put)
+        .await?;
+    Ok(shown(&find(&call, &id).await?))
+}
+
+/// A logged model by its id.
+#[derive(Deserialize)]
+pub struct ById {
+    model_id: String,
+}
+
+/// GET logged-models/ID.
+pub async fn show(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
+    Ok(shown(&find(&call, &wanted.model_id).await?))
+}
+
+/// What has become of the upload of a model.
+#[derive(Deserialize)]
+pub struct Finalize {
+    model_id: String,
+    status: String,
+}
+
+/// PATCH logged-models/ID.
+pub async fn finalize(Ask(call, new): Ask<Finalize>) -> Result<Json<Value>, Failure> {
+    let allowed = [
+        "LOGGED_MODEL_PENDING",
+        "LOGGED_MODEL_READY",
+        "LOGGED_MODEL_UPLOAD_FAILED",
+    ];
+    if !allowed.contains(&new.status.as_str()) {
+        let allowed = allowed.join(", ");
+        return Err(Failure::invalid(format!(
+            "status {:?} is not known; allowed are {allowed}",
+            new.status
+        )));
+    }
+    call.authorize_logging(&resource(&call, &new.model_id).await?)
+        .await?;
+    let change = change(&call, &new.model_id, |content| {
+        content.status = new.status;
+        Ok(())
+    });
+    Ok(shown(&change.await?))
+}
+
+/// DELETE logged-models/ID.
+pub async fn delete(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
+    let id = wanted.model_id;
+    call.require_owner(&resource(&call, &id).await?)?;
+    let document = id.clone();
+    let remove = move |_, _| Ok((Edits::default().remove(document), ()));
+    let removed = call
+        .app
+        .tracking
+        .change_documents(KIND, Which::One(&id), remove);
+    call.audited(
+        "logged-model.delete",
+        &id,
+        &[],
+        removed.err_into::<Failure>(),
+    )
+    .await?;
+    forget_all(&call.app, &Owner::Model(id)).await?;
+    Ok(answer(json!({})))
+}
+
+/// Tags or parameters of a model.
+#[derive(Deserialize)]
+pub struct Pairs {
+    model_id: String,
+    #[serde(default)]
+    tags: Vec<Pair>,
+    #[serde(default)]
+    params: Vec<Pair>,
+}
+
+/// PATCH logged-models/ID/tags.
+pub async fn set_tags(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure> {
+    let model = resource(&call, &new.model_id).await?;
+    match new.tags.as_slice() {
+        [tag] if tag.key == VERSIONS_TAG && !call.owns(&model) => {
+            call.audit("logged-model.tag", &model.name, &[("key", VERSIONS_TAG)])
+                .await?;
+        }
+        _ => call.authorize_logging(&model).await?,
+    }
+    let change = change(&call, &new.model_id, |content| {
+        content.tags.extend(map(new.tags));
+        Ok(())
+    });
+    Ok(shown(&change.await?))
+}
+
+/// POST logged-models/ID/params.
+pub async fn log_params(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure> {
+    call.authorize_logging(&resource(&call, &new.model_id).await?)
+        .await?;
+    let change = change(&call, &new.model_id, |content| {
+        content.params.extend(map(new.params));
+        Ok(())
+    });
+    change.await?;
+    Ok(answer(json!({})))
+}
+
+/// A tag to delete.
+#[derive(Deserialize)]
+pub struct OldTag {
+    model_id: String,
+    tag_key: String,
+}
+
+/// DELETE logged-models/ID/tags/KEY.
+pub async fn delete_tag(Ask(call, old): Ask<OldTag>) -> Result<Json<Value>, Failure> {
+    call.require_owner(&resource(&call, &old.model_id).await?)?;
+    let key = old.tag_key.clone();
+    let change = change(&call, &old.model_id, move |content| {
+        let missing = || TrackingError::Missing(format!("the logged model has no tag {key:?}"));
+        content.tags.remove(&key).map(drop).ok_or_else(missing)
+    });
+    call.audited(
+        "logged-model.untag",
+        &old.model_id,
+        &[("key", &old.tag_key)],
+        change,
+    )
+    .await?;
+    Ok(answer(json!({})))
+}
+
+/// A folder of a model.
+#[derive(Deserialize)]
+pub struct Folder {
+    model_id: String,
+    #[serde(default)]
+    artifact_directory_path: String,
+}
+
+/// GET logged-models/ID/artifacts/directories.
+pub async fn list_files(Ask(call, wanted): Ask<Folder>) -> Result<Json<Value>, Failure> {
+    let folder = wanted.artifact_directory_path.trim_end_matches('/');
+    check_inner(folder)?;
+    let model = find(&call, &wanted.model_id).await?;
+    let files = files_of(&call.app, &Owner::Model(model.id)).await?;
+    let files = listed(&files, folder, &beneath(folder));
+    Ok(answer(
+        json!({ "root_uri": model.content.location, "files": files }),
+    ))
+}
+
+/// Notes metrics with the models that they are about. Of each, the last one for a data set counts.
+pub async fn measure(call: &Call, run: &str, metrics: Vec<Metric>) -> Result<(), Failure> {
+    let mut by_model: BTreeMap<String, Vec<Measured>> = BTreeMap::new();
+    for metric in metrics {
+        let Some(model) = metric.model_id.filter(|id| !id.is_empty()) else {
+            continue;
+        };
+        let name = metric.dataset_name.filter(|name| !name.is_empty());
+        let measured = Measured {
+            key: metric.key,
+            bits: metric.value.0.to_bits(),
+            at_ms: ms(metric.timestamp.us) as i64,
+            step: metric.step.0,
+            run: run.to_owned(),
+            dataset: name.map(|name| (name, metric.dataset_digest.unwrap_or_default())),
+        };
+        by_model.entry(model).or_default().push(measured);
+    }
+    for (model, new) in by_model {
+        let add = |content: &mut Content| {
+            for new in new {
+                let same = |known: &Measured| {
+                    (&known.key, &known.run, &known.dataset) == (&new.key, &new.run, &new.dataset)
+                };
+                content.metrics.retain(|known| !same(known));
+                content.metrics.push(new);
+            }
+            Ok(())
+        };
+        // Members evaluate each other's models. A run replaces only its own metrics.
+        find(call, &model).await?;
+        change(call, &model, add).await?;
+    }
+    Ok(())
+}
+
+/// A data set.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Dataset {
+    dataset_name: String,
+    dataset_digest: Option<String>,
+}
+
+impl Dataset {
+    fn is_of(&self, metric: &Measured) -> bool {
+        metric.dataset.as_ref().is_some_and(|(name, digest)| {
+            *name == self.dataset_name
+                && self.dataset_digest.as_ref().is_none_or(|one| one == digest)
+        })
+    }
+}
+
+/// A field to sort by.
+#[derive(Deserialize)]
+pub struct OrderBy {
+    field_name: String,
+    ascending: Option<bool>,
+    #[serde(flatten)]
+    dataset: Option<Dataset>,
+}
+
+/// A search for models.
+#[derive(Deserialize)]
+pub struct Search {
+    #[serde(default)]
+    experiment_ids: Texts,
+    filter: Option<String>,
+    #[serde(default)]
+    datasets: Vec<Dataset>,
+    #[serde(default)]
+    order_by: Vec<OrderBy>,
+    #[serde(flatten)]
+    page: Page,
+}
+
+/// POST logged-models/search.
+pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failure> {
+    let (filter, _) = searched(search.filter.as_deref(), &[], &GRAMMAR)?;
+    let mut orders = Vec::new();
+    for order in &search.order_by {
+        let parsed = Order::parse(&order.field_name, &GRAMMAR).map_err(Failure::invalid)?;
+        let parsed = Order {
+            is_descending: !order.ascending.unwrap_or(true),
+            ..parsed
+        };
+        orders.push((parsed, order.dataset.as_slice()));
+    }
+    let mut found = Vec::new();
+    for experiment in &search.experiment_ids.0 {
+        let scope = experiments::scope(&call, experiment);
+        let models = call.app.tracking.documents(KIND, Which::Of(&scope)).await?;
+        for model in models {
+            found.push(LoggedModel::of(model)?);
+        }
+    }
+    let datasets = search.datasets.as_slice();
+    found.retain(|model| filter.holds(&Candidate { model, datasets }));
+    // The newest first, where no order is asked for.
+    found.reverse();
+    found.sort_by(|one, other| {
+        let mut by = orders.iter().map(|(order, datasets)| {
+            let (one, other) = (
+                Candidate {
+                    model: one,
+                    datasets,
+                },
+                Candidate {
+                    model: other,
+                    datasets,
+                },
+            );
+            compare(std::slice::from_ref(order), &one, &other)
+        });
+        by.find(|found| found.is_ne())
+            .unwrap_or(std::cmp::Ordering::Equal)
+    });
+    let (page, next) = search.page.cut(found, PAGE, LARGEST_PAGE)?;
+    let page: Vec<Value> = page.iter().map(LoggedModel::json).collect();
+    Ok(answer(json!({ "models": page, "next_page_token": next })))
+}

@@ -1,0 +1,269 @@
+//! Requests of MLflow's clients: fields of a JSON body, of the query or of the path, whichever the endpoint takes. Unknown
+//! ones are ignored, and those that are null are not there.
+
+use crate::error::Failure;
+use axum::body::Bytes;
+use axum::extract::{FromRequest, FromRequestParts as _, RawPathParams, Request};
+use coordinator_api::server::{App, Call};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, Deserializer, Error as _};
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, HashSet};
+
+/// Parts of a request are stored inside other JSON, which `serde_json` reads back to a depth of 128.
+const MAX_DEPTH: usize = 64;
+/// The items of a list may become parameters of one SQL statement.
+const MAX_LIST_ITEMS: usize = 10_000;
+/// Times are stored as signed 64-bit microseconds.
+const MAX_TIME_MS: i64 = i64::MAX / 1000;
+
+/// Who asks, and what for.
+pub struct Ask<T>(pub Call, pub T);
+
+impl<T: DeserializeOwned> FromRequest<App> for Ask<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, app: &App) -> Result<Self, Failure> {
+        let (call, fields) = read(request, app).await?;
+        let wanted = T::deserialize(Value::Object(fields));
+        let wanted = wanted
+            .map_err(|error| Failure::invalid(format!("the request cannot be read: {error}")))?;
+        Ok(Self(call, wanted))
+    }
+}
+
+async fn read(request: Request, app: &App) -> Result<(Call, Map<String, Value>), Failure> {
+    let (mut parts, body) = request.into_parts();
+    let call = Call::from_request_parts(&mut parts, app).await?;
+    let in_path = RawPathParams::from_request_parts(&mut parts, app).await;
+    let in_path = in_path.map_err(|error| Failure::invalid(error.to_string()))?;
+    let mut fields = in_query(parts.uri.query().unwrap_or_default());
+    let in_path: Vec<(String, Value)> = in_path
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.into()))
+        .collect();
+    let body = Bytes::from_request(Request::from_parts(parts, body), app).await;
+    let body = body.map_err(|error| Failure::invalid(error.to_string()))?;
+    if !body.is_empty() {
+        let body: Map<String, Value> = serde_json::from_slice(&body)
+            .map_err(|error| Failure::invalid(format!("the body is no JSON object: {error}")))?;
+        fields.extend(body);
+    }
+    fields.extend(in_path);
+    fields.retain(|_, value| !value.is_null());
+    for (name, value) in &fields {
+        check_size(value, 1).map_err(|why| Failure::invalid(format!("{name:.80} {why}")))?;
+    }
+    Ok((call, fields))
+}
+
+fn check_size(value: &Value, depth: usize) -> Result<(), String> {
+    let check = |inner| check_size(inner, depth + 1);
+    match value {
+        _ if depth > MAX_DEPTH => Err(format!("is nested more than {MAX_DEPTH} levels deep")),
+        Value::Array(items) if items.len() > MAX_LIST_ITEMS => Err(format!(
+            "has a list of {} items; allowed are {MAX_LIST_ITEMS}",
+            items.len()
+        )),
+        Value::Array(items) => items.iter().try_for_each(check),
+        Value::Object(fields) => fields.values().try_for_each(check),
+        _ => Ok(()),
+    }
+}
+
+/// Fields of a query. One that comes several times is a list.
+fn in_query(query: &str) -> Map<String, Value> {
+    let mut fields = Map::new();
+    for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+        let value = Value::from(value);
+        match fields.get_mut(&*name) {
+            None => drop(fields.insert(name.into_owned(), value)),
+            Some(Value::Array(values)) => values.push(value),
+            Some(first) => *first = Value::Array(vec![first.take(), value]),
+        }
+    }
+    fields
+}
+
+/// A whole number. Some clients write 64-bit numbers as text, as protocol buffers do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Whole(pub i64);
+
+impl<'de> Deserialize<'de> for Whole {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(from)?;
+        let number = match &value {
+            Value::String(text) => text.parse().ok(),
+            value => value.as_i64().or_else(|| {
+                let fits = |number: &f64| number.fract() == 0.0 && number.abs() < i64::MAX as f64;
+                let number = value.as_f64().filter(fits);
+                number.map(|number| number as i64)
+            }),
+        };
+        let number = number.map(Self);
+        number.ok_or_else(|| D::Error::custom(format!("{value} is not a whole number of 64 bits")))
+    }
+}
+
+/// A time, which clients send in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Time {
+    /// Microseconds since 1970; 0 for earlier times.
+    pub us: u64,
+}
+
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let Whole(ms) = Whole::deserialize(from)?;
+        if ms > MAX_TIME_MS {
+            return Err(D::Error::custom(format!(
+                "the time {ms} is out of range; times are milliseconds since 1970, so divide nanoseconds by 1,000,000"
+            )));
+        }
+        Ok(Self {
+            us: ms.max(0) as u64 * 1000,
+        })
+    }
+}
+
+/// A number, also one that JSON has no digits for.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct Real(pub f64);
+
+impl<'de> Deserialize<'de> for Real {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(from)?;
+        let number = match &value {
+            Value::String(text) => text.parse().ok(),
+            value => value.as_f64(),
+        };
+        let number = number.map(Self);
+        number.ok_or_else(|| D::Error::custom(format!("{value} is not a number")))
+    }
+}
+
+/// Texts: of a query with a single one it is that.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Texts(pub Vec<String>);
+
+impl<'de> Deserialize<'de> for Texts {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut texts: Vec<String> = match Value::deserialize(from)? {
+            Value::String(text) => vec![text],
+            value => Vec::deserialize(value).map_err(D::Error::custom)?,
+        };
+        // A repeated id would multiply the response.
+        let mut seen = HashSet::new();
+        texts.retain(|text| seen.insert(text.clone()));
+        Ok(Self(texts))
+    }
+}
+
+/// A name with its value.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct Pair {
+    /// Name.
+    pub key: String,
+    /// Value.
+    #[serde(default)]
+    pub value: String,
+}
+
+/// Pairs as a map; the last of a name counts.
+pub fn map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
+    pairs
+        .into_iter()
+        .map(|pair| (pair.key, pair.value))
+        .collect()
+}
+
+/// A request for things by their place in a list.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Page {
+    /// Most things to return.
+    pub max_results: Option<Whole>,
+    /// Where the page begins.
+    pub page_token: Option<String>,
+}
+
+impl Page {
+    /// How many things to return.
+    pub fn limit(&self, usual: usize, most: usize) -> Result<usize, Failure> {
+        match self.max_results {
+            None => Ok(usual),
+            Some(Whole(given)) => usize::try_from(given)
+                .ok()
+                .filter(|given| (1..=most).contains(given))
+                .ok_or_else(|| {
+                    Failure::invalid(format!("max_results is {given}; allowed are 1 to {most}"))
+                }),
+        }
+    }
+
+    /// How many things to pass over.
+    pub fn skip(&self) -> Result<usize, Failure> {
+        match self.page_token.as_deref() {
+            None | Some("") => Ok(0),
+            Some(token) => token
+                .parse()
+                .map_err(|_| Failure::invalid(format!("page_token {token:?} is of no page"))),
+        }
+    }
+
+    /// Cuts the page out of a whole list, and names the one that follows.
+    pub fn cut<T>(
+        &self,
+        all: Vec<T>,
+        usual: usize,
+        most: usize,
+    ) -> Result<(Vec<T>, Option<String>), Failure> {
+        let (limit, skip) = (self.limit(usual, most)?, self.skip()?);
+        let end = skip.saturating_add(limit);
+        let next = (all.len() > end).then(|| end.to_string());
+        Ok((all.into_iter().skip(skip).take(limit).collect(), next))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_query_gives_texts_and_lists() {
+        let fields = in_query("name=a%2Fb&order_by=name+DESC&order_by=x&order_by=y");
+        let expected = json!({ "name": "a/b", "order_by": ["name DESC", "x", "y"] });
+        assert_eq!(Value::Object(fields), expected);
+    }
+
+    #[test]
+    fn numbers_are_read_as_all_clients_write_them() {
+        let whole = |value: Value| Whole::deserialize(value).ok().map(|Whole(number)| number);
+        assert_eq!(whole(json!(1_700_000_000_123_i64)), Some(1_700_000_000_123));
+        assert_eq!(whole(json!("17")), Some(17));
+        assert_eq!(whole(json!(3.0)), Some(3));
+        assert_eq!(whole(json!(3.5)), None);
+        assert_eq!(whole(json!("x")), None);
+        let real = |value: Value| Real::deserialize(value).ok().map(|Real(number)| number);
+        assert!(real(json!("NaN")).is_some_and(f64::is_nan));
+        assert_eq!(real(json!("-Infinity")), Some(f64::NEG_INFINITY));
+        assert_eq!(real(json!("abc")), None);
+        assert_eq!(real(json!(1)), Some(1.0));
+    }
+
+    #[test]
+    fn pages_follow_one_another() {
+        let page = |max_results, token: Option<&str>| Page {
+            max_results: Some(Whole(max_results)),
+            page_token: token.map(str::to_owned),
+        };
+        let all = || vec![1, 2, 3];
+        let (first, next) = page(2, None).cut(all(), 10, 10).unwrap();
+        assert_eq!((first, next.as_deref()), (vec![1, 2], Some("2")));
+        let (last, next) = page(2, next.as_deref()).cut(all(), 10, 10).unwrap();
+        assert_eq!((last, next), (vec![3], None));
+        assert!(page(0, None).cut(all(), 10, 10).is_err());
+        assert!(page(11, None).cut(all(), 10, 10).is_err());
+        assert!(page(1, Some("rubbish")).cut(all(), 10, 10).is_err());
+    }
+}

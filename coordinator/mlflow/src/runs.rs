@@ -1,0 +1,538 @@
+//! Runs of MLflow's clients: the tracked runs of the platform.
+//!
+//! A script that runs on the platform gets the run that it is part of, so that its metrics, its log and its cost are one
+//! run's. Further runs that it begins are nested in that one.
+
+use crate::entities::{LONGEST_TAG, answer, check_key, cut, ms, number, searched};
+use crate::error::Failure;
+use crate::experiments::{self, View, shown_id, stored_id};
+use crate::inputs;
+use crate::request::{Ask, Page, Pair, Texts, Time, map};
+use axum::Json;
+use axum::response::{IntoResponse as _, Response};
+use coordinator_admission::policy::Role;
+use coordinator_api::server::{App, Call, Identity};
+use coordinator_api::tracking::handlers::{end_of, place_behind, read_place};
+use coordinator_api::tracking::permissions::sees;
+use coordinator_core::state::State as Replicated;
+use coordinator_services::credentials::secrets::random_hex;
+use coordinator_tracking::search::{RUNS_OF_MLFLOW, RunSearch, plain_param};
+use coordinator_tracking::{
+    Author, Batch, NewRun, RunChange, RunSummary, TrackedRun, TrackingError, is_tracked_run,
+};
+use futures::TryFutureExt as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// From 3.4 on clients would send traces as protocol buffers, and not as files of the trace.
+pub const VERSION: &str = "3.3.2";
+const PAGE: usize = 1_000;
+const LARGEST_PAGE: usize = 50_000;
+const LARGEST_HISTORY: usize = 25_000;
+const RUN_NAME: &str = "mlflow.runName";
+const PARENT: &str = "mlflow.parentRunId";
+
+/// GET server-info.
+pub async fn server_info(Ask(..): Ask<Value>) -> Json<Value> {
+    answer(json!({
+        "store_type": "SqlStore",
+        "version": VERSION,
+        "workspaces_enabled": false,
+        "artifact_serving_enabled": true,
+        "multipart_uploads_enabled": false,
+        "multipart_downloads_enabled": false,
+    }))
+}
+
+/// A run by its id, which clients write in two ways.
+#[derive(Debug, Clone, Deserialize)]
+pub struct ById {
+    run_id: Option<String>,
+    run_uuid: Option<String>,
+}
+
+impl ById {
+    /// The id.
+    pub fn id(&self) -> Result<&str, Failure> {
+        let id = self.run_id.as_deref().or(self.run_uuid.as_deref());
+        id.filter(|id| !id.is_empty())
+            .ok_or_else(|| Failure::invalid("run_id is missing"))
+    }
+}
+
+/// A run that the caller may see.
+pub async fn find(call: &Call, run: &str) -> Result<RunSummary, Failure> {
+    let found = call.app.tracking.summary(tracked(run)?).await?;
+    let found = found.filter(|found| is_seen(call, found));
+    found.ok_or_else(|| Failure::unknown("run", run))
+}
+
+/// A run that the caller may change.
+pub async fn find_own(call: &Call, run: &str) -> Result<RunSummary, Failure> {
+    call.identity.require(Role::Member)?;
+    let found = find(call, run).await?;
+    call.require_own_run(&found)?;
+    Ok(found)
+}
+
+/// A run that the caller may log to.
+pub async fn find_for_logging(call: &Call, run: &str) -> Result<RunSummary, Failure> {
+    call.identity.require(Role::Member)?;
+    let found = find(call, run).await?;
+    call.authorize_logging(&call.run_resource(&found)).await?;
+    Ok(found)
+}
+
+/// Stores a batch in a run that the caller may log to.
+pub async fn log_in_own(call: &Call, run: &str, batch: impl Fn() -> Batch) -> Result<(), Failure> {
+    call.identity.require(Role::Member)?;
+    // The owner is recognised inside the write transaction, which saves a read. The error `None` means somebody else.
+    let caller = call.clone();
+    let permit = move |found: Option<&RunSummary>| match found {
+        Some(run) if is_seen(&caller, run) && caller.owns(&caller.run_resource(run)) => Ok(()),
+        _ => Err(None::<TrackingError>),
+    };
+    let tracking = &call.app.tracking;
+    match tracking.log_batch_if(tracked(run)?, batch(), permit).await {
+        Ok(()) => Ok(()),
+        Err(Some(error)) => Err(error.into()),
+        Err(None) => {
+            find_for_logging(call, run).await?;
+            Ok(tracking.log_batch(run, batch()).await?)
+        }
+    }
+}
+
+/// Refuses what cannot be the id of a run.
+fn tracked(run: &str) -> Result<&str, Failure> {
+    match is_tracked_run(run) {
+        true => Ok(run),
+        false => Err(Failure::unknown("run", run)),
+    }
+}
+
+fn is_seen(Call { app, identity }: &Call, run: &RunSummary) -> bool {
+    app.driver.read(|state| sees(state, identity, run))
+}
+
+/// Where the files of a run are.
+pub fn artifact_uri(run: &RunSummary) -> String {
+    let own = run.context["artifact_uri"].as_str().map(str::to_owned);
+    own.unwrap_or_else(|| {
+        let experiment = shown_id(&run.experiment);
+        format!("mlflow-artifacts:/{experiment}/{}/artifacts", run.run)
+    })
+}
+
+/// A run as clients read it. It borrows its texts: to copy a page of runs into a [`Value`] takes longer than to find them.
+#[derive(Serialize)]
+struct Shown<'a> {
+    data: Data<'a>,
+    info: Info<'a>,
+    inputs: Value,
+    outputs: Value,
+}
+
+#[derive(Serialize)]
+struct Data<'a> {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    metrics: Vec<Metric<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    params: Vec<Entry<'a>>,
+    tags: Vec<Entry<'a>>,
+}
+
+#[derive(Serialize)]
+struct Metric<'a> {
+    key: &'a str,
+    step: i64,
+    timestamp: u64,
+    value: Value,
+}
+
+#[derive(Serialize)]
+struct Entry<'a> {
+    key: &'a str,
+    value: Cow<'a, str>,
+}
+
+#[derive(Serialize)]
+struct Info<'a> {
+    artifact_uri: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    end_time: Option<u64>,
+    experiment_id: &'a str,
+    lifecycle_stage: &'static str,
+    run_id: &'a str,
+    run_name: &'a str,
+    run_uuid: &'a str,
+    start_time: u64,
+    status: &'static str,
+    user_id: &'a str,
+}
+
+fn info<'a>(app: &App, state: &Replicated, run: &'a RunSummary) -> Info<'a> {
+    let end = end_of(app, state, &run.run, &run.status);
+    let status = match (run.status.as_str(), end) {
+        (_, Some((_, end))) if end.kind.is_success() => "FINISHED",
+        (_, Some(_)) | ("failed", None) => "FAILED",
+        ("finished", None) => "FINISHED",
+        ("killed", None) => "KILLED",
+        ("scheduled", None) => "SCHEDULED",
+        _ => "RUNNING",
+    };
+    let ended_us = end.map(|(ended_us, _)| ended_us).or(run.ended_us);
+    let name = match run.name.as_str() {
+        "" => &run.run,
+        name => name,
+    };
+    Info {
+        artifact_uri: artifact_uri(run),
+        end_time: ended_us.map(ms),
+        experiment_id: shown_id(&run.experiment),
+        lifecycle_stage: if run.is_deleted { "deleted" } else { "active" },
+        run_id: &run.run,
+        run_name: name,
+        run_uuid: &run.run,
+        start_time: ms(run.started_us),
+        status,
+        user_id: run.context["user_id"].as_str().unwrap_or(&run.user),
+    }
+}
+
+fn json_of<'a>(run: &'a TrackedRun, info: Info<'a>, noted: Option<&Value>) -> Shown<'a> {
+    let metrics = run.metrics.iter().map(|(key, latest)| Metric {
+        key,
+        step: latest.point.step,
+        timestamp: ms(latest.point.time_us),
+        value: number(latest.point.value),
+    });
+    let params = run.params.iter().map(|(key, value)| Entry {
+        key,
+        value: match value {
+            Value::String(text) => text.into(),
+            other => plain_param(other).into(),
+        },
+    });
+    let mut tags = BTreeMap::new();
+    for (key, value) in &run.summary.tags {
+        tags.insert(key.as_str(), value.as_str());
+    }
+    tags.insert(RUN_NAME, info.run_name);
+    if let Some(parent) = &run.summary.parent {
+        tags.insert(PARENT, parent);
+    }
+    let tags = tags.into_iter().map(|(key, value)| Entry {
+        key,
+        value: value.into(),
+    });
+    Shown {
+        data: Data {
+            metrics: metrics.collect(),
+            params: params.collect(),
+            tags: tags.collect(),
+        },
+        info,
+        inputs: noted.map_or_else(|| json!({}), inputs::inputs),
+        outputs: noted.map_or_else(|| json!({}), inputs::outputs),
+    }
+}
+
+/// Runs as clients read them.
+async fn json_of_all<'a>(app: &App, runs: &'a [TrackedRun]) -> Result<Vec<Shown<'a>>, Failure> {
+    let ids: Vec<&str> = runs.iter().map(|run| run.summary.run.as_str()).collect();
+    let noted = inputs::of_runs(app, &ids).await?;
+    let infos: Vec<Info<'a>> = app.driver.read(|state| {
+        let runs = runs.iter();
+        runs.map(|run| info(app, state, &run.summary)).collect()
+    });
+    let runs = runs.iter().zip(infos);
+    Ok(runs
+        .map(|(run, info)| json_of(run, info, noted.get(&run.summary.run)))
+        .collect())
+}
+
+async fn shown(app: &App, run: &str) -> Result<Response, Failure> {
+    #[derive(Serialize)]
+    struct One<'a> {
+        run: Option<Shown<'a>>,
+    }
+    let found = app.tracking.run(run).await?;
+    let found = [found.ok_or_else(|| Failure::unknown("run", run))?];
+    let run = json_of_all(app, &found).await?.pop();
+    Ok(Json(One { run }).into_response())
+}
+
+/// A run to begin.
+#[derive(Deserialize)]
+pub struct New {
+    experiment_id: Option<String>,
+    user_id: Option<String>,
+    run_name: Option<String>,
+    start_time: Option<Time>,
+    #[serde(default)]
+    tags: Vec<Pair>,
+}
+
+/// POST runs/create.
+pub async fn create(Ask(call, new): Ask<New>) -> Result<Response, Failure> {
+    let Call { app, identity } = &call;
+    identity.require(Role::Member)?;
+    let id = new.experiment_id.as_deref().filter(|id| !id.is_empty());
+    let experiment = experiments::find(app, identity, id.unwrap_or(experiments::DEFAULT)).await?;
+    experiment.require_active()?;
+    for tag in &new.tags {
+        check_key(&tag.key)?;
+    }
+    let mut tags = map(new.tags);
+    tags.values_mut()
+        .for_each(|value| *value = cut(std::mem::take(value), LONGEST_TAG));
+    let (name, tagged) = (
+        new.run_name.filter(|name| !name.is_empty()),
+        tags.remove(RUN_NAME),
+    );
+    let name = match (name, tagged) {
+        (Some(name), Some(tagged)) if name != tagged => {
+            return Err(Failure::invalid(format!(
+                "run_name is {name:?}, and the tag {RUN_NAME} is {tagged:?}; give one of them, or the same twice"
+            )));
+        }
+        (Some(name), _) | (None, Some(name)) => name,
+        (None, None) => made_up_name()?,
+    };
+    let parent = tags
+        .get(PARENT)
+        .filter(|parent| is_tracked_run(parent))
+        .cloned();
+    let started = new.start_time.filter(|time| time.us > 0);
+    let mut context = json!({ "client": "mlflow" });
+    if let Some(user) = new.user_id.filter(|user| !user.is_empty()) {
+        context["user_id"] = user.into();
+    }
+    let mut run = NewRun {
+        run: String::new(),
+        author: Author {
+            user: identity.user.to_string(),
+            tenant: identity.tenant.to_string(),
+        },
+        name,
+        parent,
+        experiment: stored_id(&experiment.id).to_owned(),
+        status: "running".to_owned(),
+        started_us: started.map_or_else(coordinator_driver::now_us, |time| time.us),
+        context,
+        tags,
+    };
+    let location = experiment.location();
+    // The run of the platform itself, if its script has not begun it yet.
+    for is_first in [true, false] {
+        run.run = new_id(identity, is_first)?;
+        if !is_first && identity.run().is_some() {
+            run.parent = run
+                .parent
+                .or_else(|| identity.run().map(|run| run.to_string()));
+        }
+        if !location.starts_with("mlflow-artifacts:") {
+            let location = location.trim_end_matches('/');
+            run.context["artifact_uri"] = format!("{location}/{}/artifacts", run.run).into();
+        }
+        match app.tracking.create_run(run.clone()).await {
+            Err(TrackingError::Exists(_)) if is_first => {}
+            created => {
+                created?;
+                break;
+            }
+        }
+    }
+    shown(app, &run.run).await
+}
+
+fn new_id(identity: &Identity, is_first: bool) -> Result<String, Failure> {
+    Ok(match identity.run() {
+        Some(run) if is_first => run.to_string(),
+        Some(run) => format!("{run}.{}", random_hex::<4>()?),
+        None => format!("local-{}", random_hex::<13>()?),
+    })
+}
+
+/// A name for people to tell runs by.
+fn made_up_name() -> Result<String, Failure> {
+    const FIRST: [&str; 16] = [
+        "amber", "bold", "brisk", "calm", "clear", "crisp", "eager", "fair", "keen", "light",
+        "mild", "quick", "quiet", "solid", "spry", "warm",
+    ];
+    const SECOND: [&str; 16] = [
+        "badger", "birch", "comet", "crane", "delta", "falcon", "fjord", "heron", "lynx", "maple",
+        "otter", "pine", "reef", "robin", "tiger", "willow",
+    ];
+    let random = u32::from_str_radix(&random_hex::<4>()?, 16).unwrap_or_default() as usize;
+    let (first, second) = (FIRST[random % 16], SECOND[random / 16 % 16]);
+    Ok(format!("{first}-{second}-{}", random / 256 % 1000))
+}
+
+/// GET runs/get.
+pub async fn show(Ask(call, wanted): Ask<ById>) -> Result<Response, Failure> {
+    let run = find(&call, wanted.id()?).await?;
+    shown(&call.app, &run.run).await
+}
+
+/// A search for runs.
+#[derive(Deserialize)]
+pub struct Search {
+    #[serde(default)]
+    experiment_ids: Texts,
+    filter: Option<String>,
+    #[serde(default)]
+    run_view_type: View,
+    #[serde(default)]
+    order_by: Texts,
+    #[serde(flatten)]
+    page: Page,
+}
+
+/// A page of runs.
+#[derive(Serialize)]
+struct Runs<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_page_token: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    runs: Vec<Shown<'a>>,
+}
+
+/// POST runs/search.
+pub async fn search(Ask(call, search): Ask<Search>) -> Result<Response, Failure> {
+    let filter = search.filter.as_deref();
+    let (filter, order) = searched(filter, &search.order_by.0, &RUNS_OF_MLFLOW)?;
+    let place = search
+        .page
+        .page_token
+        .as_deref()
+        .filter(|token| !token.is_empty());
+    let place = place.map(read_place).transpose()?;
+    let experiments = search.experiment_ids.0.iter();
+    let search = RunSearch {
+        experiments: Some(experiments.map(|id| stored_id(id).to_owned()).collect()),
+        stage: search.run_view_type.into(),
+        filter,
+        order,
+        is_by_start: true,
+        limit: search.page.limit(PAGE, LARGEST_PAGE)?,
+        skip: place.map_or(0, |(skip, _)| skip),
+        newest: place.map(|(_, newest)| newest),
+        with_details: true,
+        ..RunSearch::default()
+    };
+    let found = call.app.search_runs(&call.identity, &search, None).await?;
+    let page = Runs {
+        next_page_token: place_behind(&search, &found),
+        runs: json_of_all(&call.app, &found.runs).await?,
+    };
+    Ok(Json(page).into_response())
+}
+
+/// What becomes of a run.
+#[derive(Deserialize)]
+pub struct Update {
+    #[serde(flatten)]
+    run: ById,
+    status: Option<String>,
+    end_time: Option<Time>,
+    run_name: Option<String>,
+}
+
+/// POST runs/update.
+pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure> {
+    let run = find_for_logging(&call, new.run.id()?).await?.run;
+    let status = match new.status.as_deref() {
+        None => None,
+        Some("RUNNING") => Some("running"),
+        Some("SCHEDULED") => Some("scheduled"),
+        Some("FINISHED") => Some("finished"),
+        Some("FAILED") => Some("failed"),
+        Some("KILLED") => Some("killed"),
+        Some(other) => {
+            return Err(Failure::invalid(format!(
+                "status {other:?} is not known; allowed are RUNNING, SCHEDULED, FINISHED, FAILED and KILLED"
+            )));
+        }
+    };
+    let change = RunChange {
+        status: status.map(str::to_owned),
+        ended_us: new.end_time.map(|time| time.us),
+        name: new.run_name.filter(|name| !name.is_empty()),
+        is_deleted: None,
+    };
+    call.app.tracking.update_run(&run, change).await?;
+    let summary = find(&call, &run).await?;
+    let info = call
+        .app
+        .driver
+        .read(|state| info(&call.app, state, &summary));
+    Ok(answer(json!({ "run_info": info })))
+}
+
+async fn set_deleted(call: &Call, run: &ById, is_deleted: bool) -> Result<Json<Value>, Failure> {
+    let run = find_own(call, run.id()?).await?.run;
+    let change = RunChange {
+        is_deleted: Some(is_deleted),
+        ..RunChange::default()
+    };
+    let action = if is_deleted {
+        "run.delete"
+    } else {
+        "run.restore"
+    };
+    let update = call.app.tracking.update_run(&run, change);
+    call.audited(action, &run, &[], update.err_into::<Failure>())
+        .await?;
+    Ok(answer(json!({})))
+}
+
+/// POST runs/delete.
+pub async fn delete(Ask(call, run): Ask<ById>) -> Result<Json<Value>, Failure> {
+    set_deleted(&call, &run, true).await
+}
+
+/// POST runs/restore.
+pub async fn restore(Ask(call, run): Ask<ById>) -> Result<Json<Value>, Failure> {
+    set_deleted(&call, &run, false).await
+}
+
+/// A metric of a run.
+#[derive(Deserialize)]
+pub struct History {
+    #[serde(flatten)]
+    run: ById,
+    metric_key: String,
+    #[serde(flatten)]
+    page: Page,
+}
+
+/// GET metrics/get-history.
+pub async fn history(Ask(call, wanted): Ask<History>) -> Result<Json<Value>, Failure> {
+    let run = find(&call, wanted.run.id()?).await?.run;
+    let key = &wanted.metric_key;
+    let limit = wanted.page.limit(LARGEST_HISTORY, LARGEST_HISTORY)?;
+    let skip = wanted.page.skip()?;
+    let (points, total) = call
+        .app
+        .tracking
+        .points(&run, key, skip as u64, limit)
+        .await?;
+    let behind = skip + points.len();
+    let next = ((behind as u64) < total && !points.is_empty()).then(|| behind.to_string());
+    let points = points.iter().map(|point| {
+        json!({
+            "key": key,
+            "value": number(point.value),
+            "timestamp": ms(point.time_us),
+            "step": point.step,
+        })
+    });
+    let points: Vec<Value> = points.collect();
+    Ok(answer(
+        json!({ "metrics": points, "next_page_token": next }),
+    ))
+}

@@ -1,0 +1,297 @@
+//! Blobs as a cluster keeps them: what is stored is on a majority of the coordinators, as what is
+//! agreed on is, and what is missing here is fetched from whoever has it.
+//!
+//! Blobs are named by their content, so copies cannot differ, and nothing has to be agreed on.
+//! In the background, `repair` copies every blob to every coordinator, and `scrub` finds damaged copies.
+
+mod repair;
+mod scrub;
+
+pub use repair::Replication;
+
+use bytes::Bytes;
+use coordinator_driver::peers::Peers;
+use coordinator_driver::peers::protocol::BLOB_SIZE_HEADER;
+use coordinator_replica::files::write_quorum;
+use coordinator_tracking::{BlobError, BlobStore};
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use platform_proto::peer::peer_service_client::PeerServiceClient;
+use platform_proto::peer::{BlobName, BlobPart};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+/// Of a copy under way.
+const PARTS_IN_FLIGHT: usize = 4;
+
+/// Blobs of which is remembered that a majority has them, some 10 MB.
+const MOST_REMEMBERED: usize = 100_000;
+
+/// The blobs of a coordinator, alone or one of several.
+#[derive(Clone)]
+pub struct Blobs {
+    local: BlobStore,
+    peers: Option<Peers>,
+    /// Those that a majority is known to have. Cleared when repair finds copies missing.
+    kept: Arc<Mutex<HashSet<String>>>,
+}
+
+type Content = BoxStream<'static, Result<Bytes, BlobError>>;
+
+/// Where a blob is after an attempt to fetch it.
+enum Fetched {
+    Stored,
+    /// The local disk has no space for it, so it is read from a peer.
+    Remote {
+        size_bytes: u64,
+        content: Content,
+    },
+    Missing,
+}
+
+fn unavailable(status: &Status) -> BlobError {
+    BlobError::Unavailable(format!("another coordinator: {}", status.message()))
+}
+
+impl Blobs {
+    /// Kept here, and where there are peers also there.
+    pub fn new(local: BlobStore, peers: Option<Peers>) -> Self {
+        Self {
+            local,
+            peers,
+            kept: Arc::default(),
+        }
+    }
+
+    /// Size of a blob; none where no coordinator has it.
+    ///
+    /// # Errors
+    ///
+    /// What the disk says.
+    pub async fn size(&self, sha256: &str) -> Result<Option<u64>, BlobError> {
+        if let Some(size_bytes) = self.local.size(sha256).await? {
+            return Ok(Some(size_bytes));
+        }
+        // Apart: every submit asks, and would carry the room that a copy from elsewhere takes.
+        match Box::pin(self.fetch(sha256)).await? {
+            Fetched::Remote { size_bytes, .. } => Ok(Some(size_bytes)),
+            Fetched::Stored | Fetched::Missing => self.local.size(sha256).await,
+        }
+    }
+
+    /// Whether it is stored as [`Blobs::put`] promises. Whoever hears so keeps no copy, so those that an
+    /// interrupted upload has not made are made first.
+    ///
+    /// # Errors
+    ///
+    /// What the disk says, or too few coordinators answer.
+    pub async fn exists(&self, sha256: &str) -> Result<bool, BlobError> {
+        if self.size(sha256).await?.is_none() {
+            return Ok(false);
+        }
+        Box::pin(self.copy_to_majority(sha256)).await?;
+        Ok(true)
+    }
+
+    /// Its bytes.
+    ///
+    /// # Errors
+    ///
+    /// Nobody has it.
+    pub async fn get(
+        &self,
+        sha256: &str,
+    ) -> Result<BoxStream<'static, Result<Bytes, BlobError>>, BlobError> {
+        match self.local.get(sha256).await {
+            Err(BlobError::NotFound(_) | BlobError::Damaged { .. }) => {
+                match Box::pin(self.fetch(sha256)).await? {
+                    Fetched::Remote { content, .. } => Ok(content),
+                    Fetched::Stored | Fetched::Missing => self.local.get(sha256).await,
+                }
+            }
+            found => found,
+        }
+    }
+
+    /// Stores a blob: here, and on as many others as make a majority. The rest get theirs meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// The bytes do not have that hash, the disk is full, or too few coordinators answer.
+    pub async fn put<S, E>(&self, sha256: &str, bytes: S, limit_bytes: u64) -> Result<(), BlobError>
+    where
+        S: Stream<Item = Result<Bytes, E>>,
+        E: std::fmt::Display,
+    {
+        self.local.put(sha256, bytes, limit_bytes).await?;
+        self.copy_to_majority(sha256).await
+    }
+
+    /// The same for bytes whose SHA-256 is not known yet: answers with it and their number.
+    ///
+    /// # Errors
+    ///
+    /// The disk is full, or too few coordinators answer.
+    pub async fn take<S, E>(&self, bytes: S, limit_bytes: u64) -> Result<(String, u64), BlobError>
+    where
+        S: Stream<Item = Result<Bytes, E>>,
+        E: std::fmt::Display,
+    {
+        let (sha256, size_bytes) = self.local.take(bytes, limit_bytes).await?;
+        self.copy_to_majority(&sha256).await?;
+        Ok((sha256, size_bytes))
+    }
+
+    async fn copy_to_majority(&self, sha256: &str) -> Result<(), BlobError> {
+        let Some(peers) = &self.peers else {
+            return Ok(());
+        };
+        if self.remembered().contains(sha256) {
+            return Ok(());
+        }
+        let others = peers.others();
+        let local_copies = usize::from(self.local.exists(sha256).await?);
+        let mut wanted = write_quorum(others.len() + 1) - local_copies;
+        let copies = others.into_iter().map(|peer| {
+            let (copier, sha256) = (self.clone(), sha256.to_owned());
+            // A task of its own: it goes on when a majority is reached.
+            tokio::spawn(async move { copier.copy_to(peer, &sha256).await })
+        });
+        let mut copies: FuturesUnordered<_> = copies.collect();
+        let mut refused = None;
+        while wanted > 0 {
+            match copies.next().await {
+                Some(Ok(Ok(()))) => wanted -= 1,
+                Some(Ok(Err(status))) => refused = Some(status),
+                Some(Err(error)) => refused = Some(Status::internal(error.to_string())),
+                None => {
+                    let status = refused.unwrap_or_else(|| Status::unavailable("no answer"));
+                    return Err(unavailable(&status));
+                }
+            }
+        }
+        let mut kept = self.remembered();
+        if kept.len() >= MOST_REMEMBERED {
+            kept.clear();
+        }
+        kept.insert(sha256.to_owned());
+        Ok(())
+    }
+
+    fn remembered(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends a blob to a peer that lacks it.
+    async fn copy_to(&self, peer: u64, sha256: &str) -> Result<(), Status> {
+        let Some(peers) = &self.peers else {
+            return Ok(());
+        };
+        let mut client = peers.client(peer)?;
+        let name = BlobName {
+            sha256: sha256.to_owned(),
+        };
+        match client.get_blob(name).await {
+            Err(status) if status.code() == Code::NotFound => {}
+            // The beginning of its bytes: more is not asked for.
+            there => return there.map(drop),
+        }
+        let mut content = self
+            .local
+            .get(sha256)
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        // Apart from the bytes: an empty blob has none.
+        let name = BlobPart {
+            sha256: sha256.to_owned(),
+            content: Vec::new(),
+        };
+        let (parts, stream) = mpsc::channel(PARTS_IN_FLIGHT);
+        let reading = async move {
+            if parts.send(name).await.is_err() {
+                return;
+            }
+            // What cannot be read here ends the copy short, and its hash is then refused there.
+            while let Some(Ok(bytes)) = content.next().await {
+                let part = BlobPart {
+                    sha256: String::new(),
+                    content: bytes.into(),
+                };
+                if parts.send(part).await.is_err() {
+                    return;
+                }
+            }
+        };
+        let (stored, ()) = tokio::join!(client.put_blob(ReceiverStream::new(stream)), reading);
+        stored.map(drop)
+    }
+
+    /// A client for each other coordinator. It connects when it is first used.
+    fn clients(&self) -> BTreeMap<u64, PeerServiceClient<Channel>> {
+        let Some(peers) = &self.peers else {
+            return BTreeMap::new();
+        };
+        let others = peers.others().into_iter();
+        others
+            .filter_map(|peer| Some((peer, peers.client(peer).ok()?)))
+            .collect()
+    }
+
+    async fn fetch(&self, sha256: &str) -> Result<Fetched, BlobError> {
+        self.fetch_from(sha256, self.clients().into_iter().collect())
+            .await
+    }
+
+    /// Copies a blob from the first source that has it intact.
+    async fn fetch_from(
+        &self,
+        sha256: &str,
+        sources: Vec<(u64, PeerServiceClient<Channel>)>,
+    ) -> Result<Fetched, BlobError> {
+        let mut outcome = Ok(Fetched::Missing);
+        for (peer, mut client) in sources {
+            let name = BlobName {
+                sha256: sha256.to_owned(),
+            };
+            let response = match client.get_blob(name).await {
+                Ok(response) => response,
+                Err(status) if status.code() == Code::NotFound => continue,
+                Err(status) => {
+                    tracing::warn!(
+                        peer,
+                        message = status.message(),
+                        "cannot look for a blob there"
+                    );
+                    continue;
+                }
+            };
+            let header = response.metadata().get(BLOB_SIZE_HEADER);
+            let size_bytes: Option<u64> = header.and_then(|size| size.to_str().ok()?.parse().ok());
+            let parts = response
+                .into_inner()
+                .map_ok(|part| Bytes::from(part.content));
+            let content = parts.map_err(|status| unavailable(&status)).boxed();
+            if let Some(size_bytes) = size_bytes.filter(|size| !self.local.fits(*size)) {
+                return Ok(Fetched::Remote {
+                    size_bytes,
+                    content,
+                });
+            }
+            match self.local.replace(sha256, content).await {
+                Ok(()) => return Ok(Fetched::Stored),
+                // That copy is damaged, or its coordinator has stopped.
+                Err(error @ (BlobError::Source(_) | BlobError::Mismatch { .. })) => {
+                    outcome = Err(BlobError::Unavailable(format!(
+                        "copying from coordinator {peer}: {error}"
+                    )));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,269 @@
+//! Anti-entropy for stored files: every coordinator compares its store with the others and pulls what it lacks.
+//!
+//! This file does the I/O. The rules are in `coordinator_replica::files`.
+
+use super::{Blobs, Fetched, scrub};
+use coordinator_driver::DriverHandle;
+use coordinator_driver::peers::inventory;
+use coordinator_replica::files::{FileId, Health, Survey};
+use coordinator_tracking::{DiskSpace, Tracking, TrackingError, blob_id, hex};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use platform_spec::INTEGRITY_LEVEL;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep, timeout};
+
+/// A round lists every file, so the pause between rounds grows with their number.
+const MIN_PAUSE: Duration = Duration::from_secs(3);
+const PAUSE_PER_FILE: Duration = Duration::from_micros(500);
+/// Without peers a round only updates the metrics.
+const STANDALONE_PAUSE: Duration = Duration::from_secs(60);
+const MEMBERSHIP_POLL: Duration = Duration::from_millis(250);
+const REFERENCES_INTERVAL: Duration = Duration::from_secs(3600);
+const LIST_TIMEOUT: Duration = Duration::from_secs(45);
+const CONCURRENT_COPIES: usize = 4;
+/// A status report is reused for one second per this many files, so polling cannot overload a large store.
+const FILES_PER_CACHED_SECOND: usize = 10_000;
+const MAX_NAMED_FILES: usize = 100;
+
+/// What `platform cluster status` shows of files and disks.
+#[derive(Clone)]
+pub struct Report {
+    pub health: Health,
+    /// The first files without a reachable copy.
+    pub unavailable: Vec<String>,
+    pub disks: BTreeMap<u64, DiskSpace>,
+    members: BTreeSet<u64>,
+    reachable: BTreeSet<u64>,
+    expires: Instant,
+}
+
+/// Surveys and repairs the copies of all files.
+pub struct Replication {
+    own_id: u64,
+    blobs: Blobs,
+    driver: DriverHandle,
+    tracking: Tracking,
+    /// Every file that was seen or referenced since the start. It reveals files that only an unreachable peer has.
+    expected: Mutex<BTreeSet<FileId>>,
+    report: Mutex<Option<Report>>,
+    removal: Mutex<()>,
+}
+
+impl Replication {
+    /// Nothing is copied until [`Self::run`] is called.
+    pub fn new(own_id: u64, blobs: Blobs, driver: DriverHandle, tracking: Tracking) -> Self {
+        Self {
+            own_id,
+            blobs,
+            driver,
+            tracking,
+            expected: Mutex::default(),
+            report: Mutex::default(),
+            removal: Mutex::default(),
+        }
+    }
+
+    /// All coordinators. `None` while one of them cannot list its files, or this one is not a member.
+    pub fn members(&self) -> Option<BTreeSet<u64>> {
+        if self.blobs.peers.is_none() {
+            return Some([self.own_id].into());
+        }
+        self.driver.read(|state| {
+            let cluster = state.cluster();
+            (cluster.supports(INTEGRITY_LEVEL) && cluster.coordinators.contains_key(&self.own_id))
+                .then(|| cluster.coordinators.keys().copied().collect())
+        })
+    }
+
+    /// Serializes removals of coordinators: two at once could each rely on the other's copy.
+    pub async fn lock_removal(&self) -> MutexGuard<'_, ()> {
+        self.removal.lock().await
+    }
+
+    /// Makes later surveys expect the files that the state and the database reference.
+    pub async fn load_references(&self) -> Result<(), TrackingError> {
+        let packages: Vec<FileId> = self.driver.read(|state| {
+            let of_runs = state.runs().values().map(|run| &run.spec.source_sha256);
+            let of_schedules = state
+                .schedules()
+                .map(|(_, schedule)| &schedule.spec.source_sha256);
+            of_runs
+                .chain(of_schedules)
+                .filter_map(|sha256| blob_id(sha256.as_deref()?))
+                .collect()
+        });
+        self.expected.lock().await.extend(packages);
+        let referenced = self.tracking.referenced_blobs().await?;
+        self.expected.lock().await.extend(referenced);
+        Ok(())
+    }
+
+    /// Lists the files and the disk space of this coordinator and of the `reachable` ones.
+    pub async fn survey(
+        &self,
+        members: &BTreeSet<u64>,
+        reachable: &BTreeSet<u64>,
+    ) -> (Survey, BTreeMap<u64, DiskSpace>) {
+        // Before the listings, or a file that is uploaded meanwhile would count as lost.
+        let mut expected = self.expected.lock().await.clone();
+        let mut requests = Vec::new();
+        for (peer, client) in self.blobs.clients() {
+            if members.contains(&peer) && reachable.contains(&peer) {
+                requests.push((
+                    peer,
+                    tokio::spawn(timeout(LIST_TIMEOUT, inventory::request(client))),
+                ));
+            }
+        }
+        let mut listings = Vec::new();
+        match self.blobs.local.inventory().await {
+            Ok(own) => listings.push((self.own_id, (own, self.blobs.local.space()))),
+            Err(error) => tracing::error!(%error, "cannot list the file store"),
+        }
+        for (peer, request) in requests {
+            match request.await {
+                Ok(Ok(Ok(listing))) => listings.push((peer, listing)),
+                failure => tracing::debug!(peer, ?failure, "a coordinator did not list its files"),
+            }
+        }
+        let (mut stored, mut disks) = (BTreeMap::new(), BTreeMap::new());
+        for (id, (inventory, space)) in listings {
+            expected.extend(inventory.damaged);
+            stored.insert(id, inventory.stored);
+            disks.extend(space.map(|space| (id, space)));
+        }
+        let survey = Survey::new(members.clone(), stored, expected);
+        self.expected.lock().await.extend(survey.files());
+        (survey, disks)
+    }
+
+    /// Summarizes a survey. `None` as for [`Self::members`].
+    pub async fn report(&self, reachable: BTreeSet<u64>) -> Option<Report> {
+        let members = self.members()?;
+        let requested = Instant::now();
+        let mut cached = self.report.lock().await;
+        let is_current = |report: &Report| {
+            report.expires > requested && report.members == members && report.reachable == reachable
+        };
+        if !cached.as_ref().is_some_and(is_current) {
+            let started = Instant::now();
+            let (survey, disks) = self.survey(&members, &reachable).await;
+            let lifetime =
+                Duration::from_secs((survey.files().len() / FILES_PER_CACHED_SECOND) as u64);
+            *cached = Some(Report {
+                health: survey.health(),
+                unavailable: survey
+                    .unavailable()
+                    .take(MAX_NAMED_FILES)
+                    .map(|file| hex(file))
+                    .collect(),
+                disks,
+                members,
+                reachable,
+                expires: started + lifetime,
+            });
+        }
+        cached.clone()
+    }
+
+    /// Repairs and scrubs until it is dropped.
+    pub async fn run(&self) {
+        tokio::join!(
+            self.repair_loop(),
+            self.references_loop(),
+            scrub::run(&self.blobs)
+        );
+    }
+
+    async fn references_loop(&self) {
+        loop {
+            // The database logs its own outages.
+            let is_loaded = self.load_references().await.is_ok();
+            sleep(if is_loaded {
+                REFERENCES_INTERVAL
+            } else {
+                STANDALONE_PAUSE
+            })
+            .await;
+        }
+    }
+
+    async fn repair_loop(&self) {
+        loop {
+            let members = self.members();
+            let files = match &members {
+                Some(members) => self.repair(members).await,
+                None => 0,
+            };
+            let next = Instant::now() + MIN_PAUSE + PAUSE_PER_FILE.mul_f64(files as f64);
+            if self.blobs.peers.is_none() {
+                sleep(STANDALONE_PAUSE).await;
+            }
+            while Instant::now() < next && self.members() == members {
+                sleep(MEMBERSHIP_POLL).await;
+            }
+        }
+    }
+
+    /// Runs one round, and returns the number of files in the cluster.
+    async fn repair(&self, members: &BTreeSet<u64>) -> usize {
+        let (survey, disks) = self.survey(members, members).await;
+        let (health, repairs) = (survey.health(), survey.repairs(self.own_id));
+        drop(survey);
+        metrics::gauge!("coordinator_files").set(health.total as f64);
+        metrics::gauge!("coordinator_files_under_replicated").set(health.under_replicated as f64);
+        metrics::gauge!("coordinator_files_unavailable").set(health.unavailable as f64);
+        let disk = disks.get(&self.own_id);
+        if let Some(disk) = disk {
+            metrics::gauge!("coordinator_disk_usable_bytes").set(disk.usable_bytes() as f64);
+        }
+        if health.under_replicated + health.unavailable > 0 {
+            self.blobs.remembered().clear();
+        }
+        if !disk.is_some_and(DiskSpace::is_full) {
+            self.pull(repairs).await;
+        }
+        health.total
+    }
+
+    async fn pull(&self, repairs: Vec<(FileId, Vec<u64>)>) {
+        let mut clients = self.blobs.clients();
+        let mut waiting = repairs.into_iter();
+        let mut copies = FuturesUnordered::new();
+        let (mut copied, mut last_error) = (0_u64, None);
+        loop {
+            while copies.len() < CONCURRENT_COPIES
+                && let Some((file, holders)) = waiting.next()
+            {
+                let sources = holders
+                    .iter()
+                    .filter_map(|id| Some((*id, clients.get(id)?.clone())))
+                    .collect();
+                copies.push(async move { self.blobs.fetch_from(&hex(&file), sources).await });
+            }
+            match copies.next().await {
+                Some(Ok(Fetched::Stored)) => copied += 1,
+                // The status shows what stays missing.
+                Some(Ok(Fetched::Remote { .. } | Fetched::Missing)) => {}
+                Some(Err(error)) => last_error = Some(error),
+                None => break,
+            }
+            // A source that fails during a long round would delay every remaining file, even after its removal.
+            let members = self.members().unwrap_or_default();
+            clients.retain(|id, _| members.contains(id));
+        }
+        metrics::counter!("coordinator_files_repaired_total").increment(copied);
+        match last_error {
+            Some(error) => {
+                tracing::warn!(copied, %error, "some files could not be repaired; the next round tries again")
+            }
+            None if copied > 0 => {
+                tracing::info!(copied, "copied missing files from other coordinators")
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Reads every local blob in turn, so that a damaged copy is replaced while another coordinator still has an intact one.
+
+use super::{Blobs, Fetched};
+use coordinator_tracking::{BlobError, hex};
+use futures::TryStreamExt as _;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const MAX_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
+/// The pause after a pass, as a multiple of its duration: small stores are checked often, large ones weekly.
+const PAUSE_FACTOR: u32 = 100;
+const MIN_PAUSE: Duration = Duration::from_secs(10);
+const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
+
+pub(super) async fn run(blobs: &Blobs) {
+    let mut pause = MIN_PAUSE;
+    loop {
+        sleep(pause).await;
+        let started = Instant::now();
+        match pass(blobs).await {
+            Ok(()) => metrics::counter!("coordinator_scrub_passes_total").increment(1),
+            Err(error) => tracing::warn!(%error, "cannot scrub the file store"),
+        }
+        pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+    }
+}
+
+async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
+    let mut files = Vec::from_iter(blobs.local.inventory().await?.stored);
+    // An arbitrary start, or a coordinator that restarts often would never reach the last files.
+    let start = coordinator_driver::now_us() as usize % files.len().max(1);
+    files.rotate_left(start);
+    for file in files {
+        let sha256 = hex(&file);
+        if let Err(error) = read(blobs, &sha256).await {
+            metrics::counter!("coordinator_scrub_errors_total").increment(1);
+            let repaired = matches!(blobs.fetch(&sha256).await, Ok(Fetched::Stored));
+            tracing::error!(sha256, repaired, %error, "scrubbing found an unreadable file");
+        }
+    }
+    Ok(())
+}
+
+/// The store verifies the hash as it reads, and sets a damaged copy aside.
+async fn read(blobs: &Blobs, sha256: &str) -> Result<(), BlobError> {
+    let mut content = blobs.local.get(sha256).await?;
+    while let Some(piece) = content.try_next().await? {
+        sleep(Duration::from_secs_f64(
+            piece.len() as f64 / MAX_BYTES_PER_SECOND,
+        ))
+        .await;
+    }
+    Ok(())
+}

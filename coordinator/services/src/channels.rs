@@ -1,0 +1,99 @@
+//! Converts between channels as the state stores them, sealed, and what `coordinator_delivery` sends to.
+
+use crate::credentials::encryption::Seal;
+use crate::credentials::secrets::NoRandomness;
+use coordinator_core::notifications::{Channel, ChannelMessage};
+use coordinator_core::state::State;
+use coordinator_delivery::{
+    AllowedNetworks, DeliveryError, Destination, MailServer, Message, Notice, Settings,
+};
+use platform_spec::TenantName;
+
+/// The labels of this file contain a `/`, which no name of a tenant's secret can. So no run can ask for these values.
+const PASSWORD_LABEL: &str = "notifications/mail-password";
+const CHANNEL_LABEL: &str = "notifications/channel";
+
+fn close(seal: &Seal, label: &str, value: &str) -> Result<Vec<u8>, NoRandomness> {
+    seal.close(&TenantName::default_tenant(), label, value)
+}
+
+fn open(seal: &Seal, label: &str, sealed: &[u8]) -> Option<String> {
+    String::from_utf8(seal.open(&TenantName::default_tenant(), label, sealed)?).ok()
+}
+
+/// Seals a destination.
+pub fn seal_destination(seal: &Seal, destination: &Destination) -> Result<Vec<u8>, NoRandomness> {
+    let text = serde_json::to_string(destination).expect("a destination is made of text");
+    close(seal, CHANNEL_LABEL, &text)
+}
+
+/// Seals the password of the mail server.
+pub fn seal_password(seal: &Seal, password: &str) -> Result<Vec<u8>, NoRandomness> {
+    close(seal, PASSWORD_LABEL, password)
+}
+
+/// The settings in force. A mail server whose password another cluster has sealed counts as not set.
+pub fn settings(state: &State, seal: &Seal) -> Settings {
+    let stored = state.notifications();
+    let mail = stored.mail.as_ref().and_then(|mail| {
+        let login = match &mail.user {
+            Some(user) => Some((
+                user.clone(),
+                open(seal, PASSWORD_LABEL, &mail.sealed_password)?,
+            )),
+            None => None,
+        };
+        Some(MailServer {
+            host: mail.host.clone(),
+            port: mail.port,
+            security: mail.security.clone(),
+            from: mail.from.clone(),
+            login,
+        })
+    });
+    let allowed = AllowedNetworks::new(stored.allowed_networks.iter().map(String::as_str));
+    Settings { allowed, mail }
+}
+
+/// Everything that a delivery to one channel needs, so that the state is not locked meanwhile.
+pub struct Receiver {
+    destination: Option<Destination>,
+    settings: Settings,
+}
+
+impl Receiver {
+    /// Opens a channel's destination.
+    pub fn of(state: &State, seal: &Seal, channel: &Channel) -> Self {
+        let opened = open(seal, CHANNEL_LABEL, &channel.target.sealed);
+        Self {
+            destination: opened.and_then(|text| serde_json::from_str(&text).ok()),
+            settings: settings(state, seal),
+        }
+    }
+
+    /// Tries once to deliver a message.
+    pub async fn send(&self, message: &Message) -> Result<(), DeliveryError> {
+        let destination = self.destination.as_ref().ok_or_else(|| {
+            DeliveryError::new("its address was encrypted with the key of another cluster")
+                .hint("give it again with: platform notifications add NAME --replace")
+        })?;
+        coordinator_delivery::deliver(destination, &self.settings, message).await
+    }
+}
+
+/// A stored message as it is sent.
+pub fn message(stored: &ChannelMessage) -> Message {
+    let notices = stored.notices.iter().map(|notice| Notice {
+        at_us: notice.at_us,
+        topic: notice.topic.as_str(),
+        subject: notice.subject.clone(),
+        title: notice.title.clone(),
+        text: notice.text.clone(),
+    });
+    Message {
+        key: stored.key.clone(),
+        at_us: stored.at_us,
+        dropped: stored.dropped,
+        notices: notices.collect(),
+    }
+}

@@ -1,0 +1,184 @@
+//! Seals what the state keeps and nobody may read: the values of tenants' secrets.
+//!
+//! ChaCha20-Poly1305 (RFC 8439). The key is in no log and in no snapshot, so a backup of the state tells no secret.
+//! The coordinators of a cluster make it of their authority's key, which each of them has; one that serves alone keeps
+//! it in a file. Whoever restores a snapshot into another cluster sets the secrets anew.
+
+use super::member::Member;
+use super::secrets::{self, NoRandomness};
+use crate::private_files;
+use crate::private_files::FileError;
+use platform_spec::TenantName;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use std::io::ErrorKind;
+use std::path::Path;
+
+const FILE: &str = "secrets.key";
+/// What a key made of this is for; another use has another.
+const CONTEXT: &str = "engineersofai-platform 2026-12-21 values of tenants' secrets";
+const RECEIPT_CONTEXT: &str = "engineersofai-platform 2026-12-23 receipts of uploads";
+
+/// Closes and opens values, and signs receipts.
+#[derive(Debug, Clone)]
+pub struct Seal {
+    values: LessSafeKey,
+    /// With its key, which it does not show.
+    receipts: blake3::Hasher,
+}
+
+impl Seal {
+    /// Of this coordinator.
+    ///
+    /// # Errors
+    ///
+    /// Its key cannot be read, or not be made.
+    pub fn of(member: Option<&Member>, data_folder: &Path) -> Result<Self, FileError> {
+        Ok(Self::new(&material(member, data_folder)?))
+    }
+
+    fn new(material: &str) -> Self {
+        let key = blake3::derive_key(CONTEXT, material.as_bytes());
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("a derived key has 32 bytes");
+        Self {
+            values: LessSafeKey::new(key),
+            receipts: blake3::Hasher::new_keyed(&blake3::derive_key(
+                RECEIPT_CONTEXT,
+                material.as_bytes(),
+            )),
+        }
+    }
+
+    /// Closes a value, so that it opens under this name of this tenant alone.
+    ///
+    /// # Errors
+    ///
+    /// The kernel gave no randomness.
+    pub fn close(
+        &self,
+        tenant: &TenantName,
+        name: &str,
+        value: &str,
+    ) -> Result<Vec<u8>, NoRandomness> {
+        let nonce = secrets::random::<NONCE_LEN>()?;
+        let mut sealed = value.as_bytes().to_vec();
+        self.values
+            .seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(nonce),
+                label(tenant, name),
+                &mut sealed,
+            )
+            .expect("no value comes near the 256 GiB that the cipher takes");
+        sealed.splice(0..0, nonce);
+        Ok(sealed)
+    }
+
+    /// Opens what [`close`](Self::close) closed; nothing where another key did, or under another name.
+    pub fn open(&self, tenant: &TenantName, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, value) = sealed.split_first_chunk::<NONCE_LEN>()?;
+        let mut value = value.to_vec();
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let opened = self
+            .values
+            .open_in_place(nonce, label(tenant, name), &mut value);
+        Some(opened.ok()?.to_vec())
+    }
+
+    /// What only a coordinator of this cluster can write: that a tenant has uploaded the blob of this hash.
+    pub fn receipt(&self, tenant: &TenantName, sha256: &str) -> [u8; blake3::OUT_LEN] {
+        let said = format!("{tenant}\n{sha256}");
+        let mut hasher = self.receipts.clone();
+        hasher.update(said.as_bytes()).finalize().into()
+    }
+}
+
+/// What the keys of this coordinator are made of; those of one cluster have the same.
+///
+/// # Errors
+///
+/// It cannot be read, or not be made.
+pub fn material(member: Option<&Member>, data_folder: &Path) -> Result<String, FileError> {
+    let material = match member {
+        Some(member) => member.authority.key_pem().to_owned(),
+        None => kept(data_folder)?,
+    };
+    Ok(material.trim().to_owned())
+}
+
+/// Neither name can hold a line feed.
+fn label(tenant: &TenantName, name: &str) -> Aad<Vec<u8>> {
+    Aad::from(format!("{tenant}\n{name}").into_bytes())
+}
+
+fn kept(data_folder: &Path) -> Result<String, FileError> {
+    let path = data_folder.join(FILE);
+    let file_error = |source| FileError {
+        path: path.clone(),
+        source,
+    };
+    match std::fs::read_to_string(&path) {
+        Ok(key) if key.trim().len() >= 64 => Ok(key),
+        Ok(_) => Err(file_error(std::io::Error::new(
+            ErrorKind::InvalidData,
+            "it is cut short; bring it back from a backup, or remove it and set the secrets anew",
+        ))),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let key = secrets::join_secret().map_err(|error| file_error(error.into()))?;
+            private_files::write_private(&path, key.as_bytes()).map_err(file_error)?;
+            Ok(key)
+        }
+        Err(error) => Err(file_error(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tenant(name: &str) -> TenantName {
+        TenantName::new(name).unwrap()
+    }
+
+    #[test]
+    fn a_value_opens_with_the_same_key_under_its_own_name_alone() {
+        let (seal, other) = (Seal::new("one"), Seal::new("other"));
+        let (nlp, vision) = (tenant("nlp"), tenant("vision"));
+        let sealed = seal.close(&nlp, "KEY", "s3cret").unwrap();
+        assert_eq!(seal.open(&nlp, "KEY", &sealed).unwrap(), b"s3cret");
+        assert!(!sealed.windows(6).any(|part| part == b"s3cret"));
+        assert_eq!(other.open(&nlp, "KEY", &sealed), None);
+        assert_eq!(seal.open(&vision, "KEY", &sealed), None);
+        assert_eq!(seal.open(&nlp, "KEY2", &sealed), None);
+        let mut changed = sealed.clone();
+        changed[NONCE_LEN] ^= 1;
+        assert_eq!(seal.open(&nlp, "KEY", &changed), None);
+        assert_eq!(seal.open(&nlp, "KEY", &sealed[..5]), None);
+        let again = seal.close(&nlp, "KEY", "s3cret").unwrap();
+        assert_ne!(again, sealed, "nobody sees that a value came back");
+    }
+
+    #[test]
+    fn a_receipt_is_of_one_tenant_one_blob_and_one_key() {
+        let (seal, other) = (Seal::new("one"), Seal::new("other"));
+        let receipt = seal.receipt(&tenant("nlp"), "ab");
+        assert_eq!(receipt, Seal::new("one").receipt(&tenant("nlp"), "ab"));
+        assert_ne!(receipt, seal.receipt(&tenant("vision"), "ab"));
+        assert_ne!(receipt, seal.receipt(&tenant("nlp"), "ac"));
+        assert_ne!(receipt, other.receipt(&tenant("nlp"), "ab"));
+    }
+
+    #[test]
+    fn who_serves_alone_opens_after_a_restart_what_it_closed_before() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let folder = tempfile::tempdir().unwrap();
+        let nlp = tenant("nlp");
+        let seal = Seal::of(None, folder.path()).unwrap();
+        let sealed = seal.close(&nlp, "KEY", "s3cret").unwrap();
+        let path = folder.path().join(FILE);
+        let mode = std::fs::metadata(&path).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let again = Seal::of(None, folder.path()).unwrap();
+        assert_eq!(again.open(&nlp, "KEY", &sealed).unwrap(), b"s3cret");
+        std::fs::write(&path, "cut").unwrap();
+        assert!(Seal::of(None, folder.path()).is_err());
+    }
+}

@@ -1,0 +1,359 @@
+//! What a coordinator of a cluster keeps about itself: who it is, and the authority.
+//!
+//! All of it lies in `member/` beneath the data folder, readable by its owner alone. Where there is no
+//! such folder the coordinator serves alone, on loopback.
+
+use super::secrets;
+use crate::private_files;
+use crate::private_files::FileError;
+use coordinator_driver::DriverHandle;
+use coordinator_driver::storage::Beginning;
+use http::Method;
+use platform_proto::http::{ClusterView, CoordinatorAnnouncement, JoinAnswer};
+use platform_spec::FEATURE_LEVEL;
+use platform_transport::{
+    Authority, CallError, Certificate, Connector, Identity, JoinToken, LIFETIME, Party, Request,
+    Subject, TransportError, call, client_config, connector, join,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+const FOLDER: &str = "member";
+const BEGUN: &str = "begun";
+/// Between two tries to tell the leader of a new address or program.
+const ANNOUNCE_AGAIN: Duration = Duration::from_secs(5);
+
+/// A coordinator of a cluster.
+pub struct Member {
+    /// What is written in `member.json`.
+    pub card: Card,
+    /// Signs certificates.
+    pub authority: Authority,
+    /// Its own certificate.
+    pub identity: Arc<Identity>,
+}
+
+/// Who it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Card {
+    /// Its id.
+    pub id: u64,
+    /// Id of its credential.
+    pub credential: String,
+    /// Where the others, agents and clients reach it, `HOST:PORT`.
+    pub address: String,
+    /// The others, as they were when it joined.
+    pub coordinators: BTreeMap<u64, String>,
+}
+
+/// Why a coordinator could not become a member.
+#[derive(Debug, thiserror::Error)]
+pub enum MemberError {
+    /// It is one already.
+    #[error("{} holds coordinator {id} of a cluster already", folder.display())]
+    Exists {
+        /// Its folder.
+        folder: PathBuf,
+        /// Its id.
+        id: u64,
+    },
+    /// The folder has served without a cluster.
+    #[error("{} holds a coordinator that serves alone", folder.display())]
+    Alone {
+        /// Its folder.
+        folder: PathBuf,
+    },
+    /// Its log is gone.
+    #[error(
+        "the log of coordinator {id} is gone from {}: it must not vote as if it had never been", folder.display()
+    )]
+    Forgotten {
+        /// Its folder.
+        folder: PathBuf,
+        /// Its id.
+        id: u64,
+    },
+    /// A file of its own.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// No id could be generated.
+    #[error(transparent)]
+    Random(#[from] secrets::NoRandomness),
+    /// Certificates.
+    #[error(transparent)]
+    Transport(#[from] TransportError),
+    /// The cluster said no, or nothing.
+    #[error(transparent)]
+    Join(#[from] CallError),
+}
+
+impl Member {
+    /// Makes the first member of a new cluster in an empty folder.
+    ///
+    /// # Errors
+    ///
+    /// The folder is in use, or cannot be written.
+    pub fn found(data_folder: &Path, address: &str) -> Result<Self, MemberError> {
+        check_unused(data_folder)?;
+        let authority = Authority::new(SystemTime::now())?;
+        let card = Card {
+            id: 1,
+            credential: secrets::credential_id()?,
+            address: address.to_owned(),
+            coordinators: BTreeMap::new(),
+        };
+        write(data_folder, &card, &authority)?;
+        Self::begin(card, authority)
+    }
+
+    /// Joins a cluster by a token.
+    ///
+    /// # Errors
+    ///
+    /// The folder is in use, the token does not let it in, or nobody answers.
+    pub async fn join(
+        data_folder: &Path,
+        at: &str,
+        token: &JoinToken,
+        address: &str,
+    ) -> Result<Self, MemberError> {
+        check_unused(data_folder)?;
+        let (_, answer) = join(at, token, Some(address.to_owned()), None, FEATURE_LEVEL).await?;
+        let JoinAnswer {
+            credential,
+            authority,
+            coordinators,
+            coordinator: Some(newcomer),
+            ..
+        } = answer
+        else {
+            let why = "it did not say who we are".to_owned();
+            let address = at.to_owned();
+            return Err(CallError::Silent { address, why }.into());
+        };
+        let authority = Authority::from_pem(&authority, &newcomer.authority_key)?;
+        let card = Card {
+            id: newcomer.id,
+            credential,
+            address: address.to_owned(),
+            coordinators,
+        };
+        write(data_folder, &card, &authority)?;
+        Self::begin(card, authority)
+    }
+
+    /// What the folder holds; `None` where it serves alone.
+    ///
+    /// # Errors
+    ///
+    /// A file is missing or spoilt.
+    pub fn load(data_folder: &Path) -> Result<Option<Self>, MemberError> {
+        let folder = data_folder.join(FOLDER);
+        if !folder.join("member.json").exists() {
+            return Ok(None);
+        }
+        let card = read(&folder, "member.json")?;
+        let card: Card = serde_json::from_str(&card)
+            .map_err(|error| file_error(&folder.join("member.json"))(error.into()))?;
+        let authority = Authority::from_pem(
+            &read(&folder, "authority.pem")?,
+            &read(&folder, "authority.key")?,
+        )?;
+        Self::begin(card, authority).map(Some)
+    }
+
+    /// Whoever holds the authority needs nobody for a certificate: each start makes a new one.
+    fn begin(card: Card, authority: Authority) -> Result<Self, MemberError> {
+        let request = Request::new()?;
+        let certificate = certify(&authority, &card, &request.request_pem)?;
+        let identity = Identity::new(authority.certificate_pem(), &certificate, &request.key_pem)?;
+        Ok(Self {
+            card,
+            authority,
+            identity,
+        })
+    }
+
+    /// Whether it began the cluster.
+    pub fn is_founder(&self) -> bool {
+        self.card.coordinators.is_empty()
+    }
+
+    /// How its log begins when there is none.
+    ///
+    /// # Errors
+    ///
+    /// There was one, and it is gone: what this coordinator has agreed to is forgotten, so it must not
+    /// vote as if it had never been.
+    pub fn beginning(&self, data_folder: &Path) -> Result<Beginning, MemberError> {
+        if self.has_begun(data_folder) && !data_folder.join("raft").join("snapshots").exists() {
+            return Err(MemberError::Forgotten {
+                folder: data_folder.to_owned(),
+                id: self.card.id,
+            });
+        }
+        Ok(if self.is_founder() {
+            Beginning::Alone
+        } else {
+            Beginning::Joining
+        })
+    }
+
+    /// Whether it has served before.
+    pub fn has_begun(&self, data_folder: &Path) -> bool {
+        data_folder.join(FOLDER).join(BEGUN).exists()
+    }
+
+    /// From now on its log must be there.
+    ///
+    /// # Errors
+    ///
+    /// What the disk says.
+    pub fn note_begun(&self, data_folder: &Path) -> Result<(), MemberError> {
+        let path = data_folder.join(FOLDER).join(BEGUN);
+        private_files::write_private(&path, b"").map_err(file_error(&path))?;
+        Ok(())
+    }
+
+    /// Connects to others of the cluster, and proves who this is.
+    ///
+    /// # Errors
+    ///
+    /// The authority is spoilt.
+    pub fn connector(&self) -> Result<Connector, TransportError> {
+        Ok(connector(client_config(&self.identity)?))
+    }
+
+    /// Takes connections by TLS.
+    ///
+    /// # Errors
+    ///
+    /// The authority is spoilt.
+    pub fn acceptor(&self, public: Option<&Certificate>) -> Result<TlsAcceptor, TransportError> {
+        let config = self.identity.server_config(public)?;
+        Ok(TlsAcceptor::from(Arc::new(config)))
+    }
+
+    /// Certifies itself anew.
+    ///
+    /// # Errors
+    ///
+    /// The kernel gave no randomness.
+    pub fn renew(&self) -> Result<(), TransportError> {
+        let request = Request::new()?;
+        let certificate = certify(&self.authority, &self.card, &request.request_pem)?;
+        self.identity.renew(&certificate, &request.key_pem)
+    }
+}
+
+/// Renews the certificate at half of its life, and tells the cluster where this coordinator is and what
+/// its program supports, when that has changed.
+pub async fn keep(member: Arc<Member>, driver: DriverHandle, shutdown: CancellationToken) {
+    let mut renewals = tokio::time::interval(LIFETIME / 2);
+    renewals.tick().await;
+    let mut applied = driver.watch();
+    loop {
+        applied.borrow_and_update();
+        let is_announced = driver.read(|state| {
+            let known = state.cluster().coordinators.get(&member.card.id);
+            // One that is not known yet, or any more, has nothing to say.
+            known.is_none_or(|known| {
+                known.address == member.card.address && known.feature_level == FEATURE_LEVEL
+            })
+        });
+        let retry = if is_announced {
+            None
+        } else {
+            announce(&member).await.err()
+        };
+        if let Some(error) = &retry {
+            tracing::warn!(%error, "the cluster does not know this coordinator's address or program yet");
+        }
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            _ = renewals.tick() => {
+                if let Err(error) = member.renew() {
+                    tracing::error!(%error, "no new certificate; the old one holds for half a day more");
+                }
+            }
+            () = tokio::time::sleep(ANNOUNCE_AGAIN), if retry.is_some() => {}
+            changed = applied.changed(), if retry.is_none() => if changed.is_err() {
+                return;
+            },
+        }
+    }
+}
+
+/// Asks itself, and with it whoever leads.
+async fn announce(member: &Member) -> Result<(), MemberError> {
+    let announcement = CoordinatorAnnouncement {
+        address: member.card.address.clone(),
+        feature_level: FEATURE_LEVEL,
+    };
+    let path = "/v1/cluster/self";
+    let to = &member.card.address;
+    let _: ClusterView = call(member.connector()?, to, Method::PUT, path, &announcement).await?;
+    Ok(())
+}
+
+fn certify(authority: &Authority, card: &Card, request: &str) -> Result<String, TransportError> {
+    let subject = Subject {
+        party: Party::Coordinator(card.id),
+        credential: card.credential.clone(),
+    };
+    let host = card.address.rsplit_once(':').map_or("", |(host, _)| host);
+    let hosts = [host, "localhost", "127.0.0.1"].map(str::to_owned);
+    authority.certify(request, &subject, &hosts, SystemTime::now())
+}
+
+/// Checks that a data folder belongs to no coordinator yet.
+///
+/// # Errors
+///
+/// It has a membership or a log.
+pub fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
+    if let Some(member) = Member::load(data_folder)? {
+        return Err(MemberError::Exists {
+            folder: data_folder.to_owned(),
+            id: member.card.id,
+        });
+    }
+    if data_folder.join("raft").exists() {
+        return Err(MemberError::Alone {
+            folder: data_folder.to_owned(),
+        });
+    }
+    Ok(())
+}
+
+/// The card last: with it the folder is a member's.
+fn write(data_folder: &Path, card: &Card, authority: &Authority) -> Result<(), MemberError> {
+    let folder = data_folder.join(FOLDER);
+    crate::private_files::private_folder(&folder)?;
+    let text = serde_json::to_string_pretty(card)
+        .map_err(|error| file_error(&folder.join("member.json"))(error.into()))?;
+    for (name, content) in [
+        ("authority.pem", authority.certificate_pem()),
+        ("authority.key", authority.key_pem()),
+        ("member.json", &text),
+    ] {
+        let path = folder.join(name);
+        private_files::write_private(&path, content.as_bytes()).map_err(file_error(&path))?;
+    }
+    Ok(())
+}
+
+fn read(folder: &Path, name: &str) -> Result<String, FileError> {
+    let path = folder.join(name);
+    std::fs::read_to_string(&path).map_err(file_error(&path))
+}
+
+fn file_error(path: &Path) -> impl FnOnce(std::io::Error) -> FileError + use<> {
+    let path = path.to_owned();
+    move |source| FileError { path, source }
+}

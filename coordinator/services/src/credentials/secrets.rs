@@ -1,0 +1,55 @@
+//! Random secrets, and the files that keep the local ones.
+
+/// No randomness could be had from the kernel.
+#[derive(Debug, thiserror::Error)]
+#[error("the kernel gave no random bytes: {0}")]
+pub struct NoRandomness(String);
+
+impl From<NoRandomness> for std::io::Error {
+    fn from(error: NoRandomness) -> Self {
+        Self::other(error)
+    }
+}
+
+/// The hash under which a secret is kept. A random token of 256 bits needs no salt and no slow hash.
+pub fn hash_secret(secret: &str) -> String {
+    blake3::hash(secret.as_bytes()).to_hex().to_string()
+}
+
+/// So many bytes that nobody can guess.
+pub fn random<const BYTES: usize>() -> Result<[u8; BYTES], NoRandomness> {
+    let mut random = [0; BYTES];
+    getrandom::fill(&mut random).map_err(|error| NoRandomness(error.to_string()))?;
+    Ok(random)
+}
+
+/// The same as hexadecimal digits, two for each.
+pub fn random_hex<const BYTES: usize>() -> Result<String, NoRandomness> {
+    let random = random::<BYTES>()?;
+    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// A fresh bearer token: 256 random bits, with a prefix that secret scanners can know.
+pub fn token_secret() -> Result<String, NoRandomness> {
+    Ok(format!("plt_{}", random_hex::<32>()?))
+}
+
+/// A fresh id of a token.
+pub fn token_id() -> Result<String, NoRandomness> {
+    Ok(format!("token-{}", random_hex::<6>()?))
+}
+
+/// A fresh id of a credential.
+pub fn credential_id() -> Result<String, NoRandomness> {
+    random_hex::<8>()
+}
+
+/// A number that nobody can guess.
+pub fn number() -> Result<u64, NoRandomness> {
+    getrandom::u64().map_err(|error| NoRandomness(error.to_string()))
+}
+
+/// The secret of a fresh join token: 256 random bits.
+pub fn join_secret() -> Result<String, NoRandomness> {
+    random_hex::<32>()
+}

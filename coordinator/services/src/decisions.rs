@@ -1,0 +1,19 @@
+//! Records decisions about runs in the log, from where they are exported to the database.
+
+use coordinator_core::commands::{self, Command};
+use coordinator_driver::DriverHandle;
+use platform_spec::{Decision, LEADER};
+/// Version of this program: decisions say which made them.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Keeps decisions in the log, on their way to the books. Where that fails they are lost and nothing
+/// else is.
+pub async fn keep(driver: &DriverHandle, decisions: Vec<Decision>) {
+    if decisions.is_empty() {
+        return;
+    }
+    let command = Command::KeepDecisions(commands::KeepDecisions { decisions });
+    if let Err(error) = driver.propose_patiently(LEADER, command).await {
+        tracing::warn!(%error, "decisions could not be kept");
+    }
+}

@@ -1,0 +1,258 @@
+//! Gathers the facts of the adoption report from the replicated state and the tracking store.
+
+#[cfg(test)]
+mod tests;
+
+use super::help_requests;
+use coordinator_admission::policy::Role;
+use coordinator_core::costs::run_ledger_rows;
+use coordinator_core::people::{NoteKind, Person, PersonDetails, Stay};
+use coordinator_core::runs::Run;
+use coordinator_core::schedules::CHECK_MODULE;
+use coordinator_core::sso::Account;
+use coordinator_core::state::State;
+use coordinator_reports::adoption::{
+    Action, Activity, CostAvoided, Engineer, Experiment, Facts, Noted, Period, facts_since_us,
+    stretches,
+};
+use coordinator_tracking::{Tracking, TrackingError};
+use platform_spec::{HOUR_US, RunId, UserName, WHOLE_DEVICE_MILLI, cost_micro, gpu_milli_us};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// A person as the imports and the sign-on provider know them.
+#[derive(Default, Clone, Copy)]
+pub struct Entry<'a> {
+    /// From the imported directory.
+    pub listed: Option<&'a Person>,
+    /// From single sign-on.
+    pub account: Option<&'a Account>,
+}
+
+/// Everybody who was imported or has signed on.
+pub fn directory(state: &State) -> BTreeMap<&UserName, Entry<'_>> {
+    let mut entries: BTreeMap<&UserName, Entry<'_>> = BTreeMap::new();
+    for (user, person) in &state.roster().people {
+        entries.entry(user).or_default().listed = Some(person);
+    }
+    for account in state.accounts() {
+        entries.entry(&account.user).or_default().account = Some(account);
+    }
+    entries
+}
+
+impl Entry<'_> {
+    /// When the person counts as an engineer: by their account until they are listed, and by the list from then on.
+    pub fn stays(self) -> Vec<Stay> {
+        // A viewer cannot run or deploy anything.
+        let account = self.account.filter(|account| account.role != Role::Viewer);
+        let signed_on = account.map(|account| {
+            let left_us = (!account.active).then_some(account.confirmed_us + 1);
+            let listed_us = self.listed.map(|person| person.listed_us);
+            Stay {
+                since_us: account.first_us,
+                until_us: left_us.into_iter().chain(listed_us).min(),
+            }
+        });
+        let signed_on = signed_on.filter(|stay| stay.since_us < stay.end_us());
+        let listed = self.listed.into_iter().flat_map(|person| &person.stays);
+        signed_on.into_iter().chain(listed.copied()).collect()
+    }
+
+    /// The imported details, completed from the account.
+    pub fn details(self) -> PersonDetails {
+        let mut details = self
+            .listed
+            .map(|one| one.details.clone())
+            .unwrap_or_default();
+        if let Some(account) = self.account {
+            details.name = details.name.or_else(|| account.name.clone());
+            details.email = details.email.or_else(|| account.email.clone());
+        }
+        details
+    }
+}
+
+/// A run of the platform that may be an experiment.
+struct Started {
+    run: RunId,
+    at_us: u64,
+    held_gpu: bool,
+    /// A pipeline records its steps and their results without any call in the user's code.
+    is_pipeline: bool,
+}
+
+/// The facts from the state. They are read first and apart, because the state is locked meanwhile.
+pub struct Gathering {
+    facts: Facts,
+    started: Vec<Started>,
+    window: Range<u64>,
+}
+
+fn activity(user: impl ToString, at_us: u64, action: Action) -> Activity {
+    Activity {
+        user: user.to_string(),
+        at_us,
+        action,
+    }
+}
+
+impl Gathering {
+    /// Reads the directory, the notes and the runs for the report of a period.
+    pub fn from_state(state: &State, period: &Period, now_us: u64) -> Self {
+        let since_us = facts_since_us(period);
+        let mut facts = Facts {
+            now_us,
+            ..Facts::default()
+        };
+        for (user, entry) in directory(state) {
+            let details = entry.details();
+            let stays = entry.stays().into_iter();
+            facts.engineers.push(Engineer {
+                user: user.to_string(),
+                name: details.name,
+                team: details.team,
+                os_users: details.os_users,
+                stays: stays.map(|stay| stay.since_us..stay.end_us()).collect(),
+            });
+            let first_us = entry.account.map(|account| account.first_us);
+            let login = first_us.map(|at_us| activity(user, at_us, Action::Login));
+            facts.activity.extend(login);
+        }
+        for note in state.roster().notes.values() {
+            let notes = match note.kind {
+                NoteKind::Deployment => &mut facts.noted_deployments,
+                NoteKind::Experiment => &mut facts.noted_experiments,
+                NoteKind::Help => &mut facts.noted_help,
+            };
+            notes.push(Noted {
+                at_us: note.at_us,
+                count: note.count.into(),
+            });
+        }
+        let (mut started, mut earlier) = (Vec::new(), BTreeMap::new());
+        for run in state
+            .runs()
+            .values()
+            .filter(|run| is_users_work(state, run))
+        {
+            if run.submitted_us < since_us {
+                earlier.insert(&run.user, run.submitted_us);
+            } else {
+                facts
+                    .activity
+                    .push(activity(&run.user, run.submitted_us, Action::Run));
+            }
+            started.extend(start_of(run).filter(|start| start.at_us >= since_us));
+        }
+        let earlier = earlier.into_iter();
+        facts
+            .activity
+            .extend(earlier.map(|(user, at_us)| activity(user, at_us, Action::Run)));
+        Self {
+            facts,
+            started,
+            // Use that goes on after the period shows that a stretch had not ended in it.
+            window: since_us..period.range().end.saturating_add(2 * HOUR_US),
+        }
+    }
+
+    /// Adds logins, deployments, tracked runs, requests for help and the GPU use outside the platform.
+    pub async fn with_store(self, tracking: &Tracking) -> Result<Facts, TrackingError> {
+        let Self {
+            mut facts,
+            started,
+            window,
+        } = self;
+        let milestones = tracking.milestones().await?;
+        for (events, action) in [
+            (milestones.logins, Action::Login),
+            (milestones.requests, Action::Deploy),
+            (milestones.deployments, Action::Deployed),
+        ] {
+            let events = events.into_iter();
+            facts
+                .activity
+                .extend(events.map(|(user, at_us)| activity(user, at_us, action)));
+        }
+        let mut logged = BTreeSet::new();
+        for tracked in tracking.logged_runs(window.start).await? {
+            let at_us = tracked.started_us;
+            let base = tracked.run.split('.').next().unwrap_or_default();
+            if let Ok(run) = base.parse::<RunId>() {
+                logged.insert(run);
+            } else {
+                facts
+                    .activity
+                    .push(activity(tracked.user, at_us, Action::Log));
+                let is_logged = true;
+                facts.experiments.push(Experiment { at_us, is_logged });
+            }
+        }
+        for start in started {
+            let (at_us, is_logged) = (
+                start.at_us,
+                start.is_pipeline || logged.contains(&start.run),
+            );
+            // A run without a GPU that logs nothing is more likely a chore than an experiment.
+            if is_logged || start.held_gpu {
+                facts.experiments.push(Experiment { at_us, is_logged });
+            }
+        }
+        for ((os_user, _, _), hours) in tracking
+            .off_platform_hours(window.start, window.end)
+            .await?
+        {
+            facts.outside.extend(stretches(&os_user, &hours));
+        }
+        let asked = help_requests::all(tracking).await?;
+        facts.help_us = asked.iter().map(|request| request.asked_us).collect();
+        Ok(facts)
+    }
+}
+
+/// False for the runs that the platform makes itself: replicas, validations, steps of pipelines and checks of data.
+fn is_users_work(state: &State, run: &Run) -> bool {
+    let is_check = run.spec.command.iter().any(|word| word == CHECK_MODULE);
+    run.spec.serving.is_none() && !is_check && !state.pipelines().steps.contains_key(&run.id)
+}
+
+fn start_of(run: &Run) -> Option<Started> {
+    let attempt = run
+        .attempts
+        .iter()
+        .find(|attempt| attempt.started_us.is_some())?;
+    Some(Started {
+        run: run.id,
+        at_us: attempt.started_us?,
+        held_gpu: attempt
+            .members
+            .iter()
+            .any(|member| !member.devices.is_empty()),
+        is_pipeline: run.spec.launch.pipeline.is_some(),
+    })
+}
+
+/// What runs with a fraction of a GPU left to others within a period, at the prices of their ledger rows.
+pub fn saved_by_sharing(state: &State, period: &Period, now_us: u64) -> CostAvoided {
+    let Range { start, end } = period.range();
+    let runs = state
+        .past_runs(start)
+        .filter(|run| run.spec.gpu_share_milli.is_some());
+    let rows = runs.flat_map(|run| run_ledger_rows(run, now_us));
+    let (mut left_milli_us, mut sharing_micro) = (0, 0_u64);
+    for row in rows.filter_map(|row| row.clipped(start, end)) {
+        let rest_milli = WHOLE_DEVICE_MILLI.saturating_sub(row.share_milli);
+        let left = gpu_milli_us(rest_milli, row.start_us, row.end_us);
+        left_milli_us += left;
+        sharing_micro =
+            sharing_micro.saturating_add(cost_micro(left, row.price_per_gpu_hour_micro));
+    }
+    CostAvoided {
+        currency: state.policy().currency.clone(),
+        shared_gpu_us: u64::try_from(left_milli_us / u128::from(WHOLE_DEVICE_MILLI))
+            .unwrap_or(u64::MAX),
+        sharing_micro,
+        ..CostAvoided::default()
+    }
+}

@@ -1,0 +1,78 @@
+//! Friction in the tracking store: one bounded document for each user.
+
+use coordinator_driver::DriverHandle;
+use coordinator_reports::friction::{FrictionBatch, FrictionEvent, KEPT_US, merge};
+use coordinator_tracking::{Edits, Tracking, TrackingError, Which};
+
+const KIND: &str = "friction";
+/// All documents have one scope, so that one query reads them.
+const SCOPE: &str = "";
+
+/// Stores events of a user, unless counting was off at their time.
+pub async fn record(
+    driver: &DriverHandle,
+    tracking: &Tracking,
+    user: &str,
+    mut events: Vec<FrictionEvent>,
+) -> Result<(), TrackingError> {
+    driver.read(|state| {
+        let support = state.support();
+        events.retain(|event| !support.counting_off && event.at_us >= support.counting_since_us);
+    });
+    if events.is_empty() {
+        return Ok(());
+    }
+    rewrite(tracking, user, events).await
+}
+
+/// Adds events, and drops those that have expired.
+async fn rewrite(
+    tracking: &Tracking,
+    user: &str,
+    new: Vec<FrictionEvent>,
+) -> Result<(), TrackingError> {
+    let (id, now_us) = (user.to_owned(), coordinator_driver::now_us());
+    let change = tracking.change_documents(KIND, Which::One(user), move |found, _| {
+        let kept: FrictionBatch = match found.first() {
+            Some(document) => document.read()?,
+            None => FrictionBatch::default(),
+        };
+        let events = merge(kept.events, new, now_us);
+        let edits = match events.is_empty() {
+            true => Edits::default().remove(id),
+            false => Edits::default().put(id, SCOPE, &FrictionBatch { events })?,
+        };
+        Ok((edits, ()))
+    });
+    change.await
+}
+
+/// Stored events with their users: of one user or of all, each user's oldest first.
+pub async fn events(
+    tracking: &Tracking,
+    user: Option<&str>,
+) -> Result<Vec<(String, FrictionEvent)>, TrackingError> {
+    let which = user.map_or(Which::Of(SCOPE), Which::One);
+    let mut events = Vec::new();
+    for document in tracking.documents(KIND, which).await? {
+        let batch: FrictionBatch = document.read()?;
+        events.extend(
+            batch
+                .events
+                .into_iter()
+                .map(|event| (document.id.clone(), event)),
+        );
+    }
+    Ok(events)
+}
+
+/// Deletes expired events, also of users who get no new ones.
+pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingError> {
+    let mut expired = events(tracking, None).await?;
+    expired.retain(|(_, event)| event.at_us.saturating_add(KEPT_US) <= now_us);
+    expired.dedup_by(|(one, _), (other, _)| one == other);
+    for (user, _) in expired {
+        rewrite(tracking, &user, Vec::new()).await?;
+    }
+    Ok(())
+}

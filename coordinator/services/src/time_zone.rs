@@ -1,0 +1,146 @@
+//! The platform's one time zone, between the time zone database and the table of offsets that the log carries.
+
+use coordinator_admission::Refusal;
+use coordinator_core::state::State;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use platform_spec::{Date, Zone};
+
+/// The years whose changes of offset the log carries. Before and after them the nearest offset applies.
+const YEARS: [u64; 2] = [2020, 2100];
+
+/// Looks a zone up in this machine's database.
+pub fn look_up(name: &str) -> Result<Zone, Refusal> {
+    let zone = TimeZone::get(name).ok().filter(|zone| !zone.is_unknown());
+    let zone = zone.ok_or_else(|| {
+        Refusal::invalid(format!("{name:?} is not a time zone"))
+            .allowed("names such as Europe/Berlin, America/New_York or UTC")
+    })?;
+    let name = zone.iana_name().unwrap_or(name);
+    if name == "UTC" {
+        return Ok(Zone::default());
+    }
+    let [first_us, end_us] = YEARS.map(|year| {
+        Date {
+            year,
+            month: 1,
+            day: 1,
+        }
+        .start_us()
+    });
+    let first = Timestamp::from_microsecond(first_us.cast_signed()).expect("2020 is in range");
+    let changes = zone.following(first).map(|change| {
+        let from_us = change.timestamp().as_microsecond().cast_unsigned();
+        (from_us, change.offset().seconds())
+    });
+    let mut offsets = vec![(0, zone.to_offset(first).seconds())];
+    offsets.extend(changes.take_while(|(from_us, _)| *from_us < end_us));
+    offsets.dedup_by_key(|(_, seconds)| *seconds);
+    Ok(Zone {
+        name: name.to_owned(),
+        offsets,
+    })
+}
+
+/// The platform's time zone: UTC unless the policy names one. It has the offsets of the log, not those of this machine's
+/// database, so that every coordinator has the same days.
+pub fn zone(state: &State) -> TimeZone {
+    of_table(&state.policy().time_zone)
+}
+
+fn of_table(zone: &Zone) -> TimeZone {
+    if zone.is_utc() {
+        return TimeZone::UTC;
+    }
+    TimeZone::tzif(&zone.name, &tzif(zone)).expect("offsets from a time zone are a time zone")
+}
+
+/// The table in the format of RFC 8536, version 2, which is how jiff accepts one.
+fn tzif(zone: &Zone) -> Vec<u8> {
+    let mut kinds: Vec<i32> = Vec::new();
+    let (mut times, mut indexes, mut records, mut names) = (vec![], vec![], vec![], vec![]);
+    for (from_us, seconds) in &zone.offsets {
+        let index = kinds
+            .iter()
+            .position(|known| known == seconds)
+            .unwrap_or_else(|| {
+                kinds.push(*seconds);
+                records.extend(seconds.to_be_bytes());
+                records.extend([0, names.len() as u8]);
+                let (sign, minutes) = (if *seconds < 0 { '-' } else { '+' }, seconds.abs() / 60);
+                names.extend(format!("{sign}{:02}{:02}\0", minutes / 60, minutes % 60).bytes());
+                kinds.len() - 1
+            });
+        times.extend((from_us / 1_000_000).to_be_bytes());
+        indexes.push(index as u8);
+    }
+    let header = |times: usize, kinds: usize, names: usize| {
+        let counts = [0, 0, 0, times, kinds, names].map(|count| (count as u32).to_be_bytes());
+        [b"TZif2".as_slice(), &[0; 15], counts.as_flattened()].concat()
+    };
+    // Readers of version 2 skip the first block, which has one empty kind.
+    let first_block = [header(0, 1, 1), vec![0; 7]].concat();
+    let header = header(indexes.len(), kinds.len(), names.len());
+    [
+        first_block,
+        header,
+        times,
+        indexes,
+        records,
+        names,
+        b"\n\n".to_vec(),
+    ]
+    .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use platform_spec::DAY_US;
+
+    #[test]
+    fn the_table_has_the_days_of_the_database() {
+        // Santiago skips midnight, Havana has it twice, and Lord Howe moves by half an hour.
+        for name in [
+            "UTC",
+            "Europe/Berlin",
+            "America/Santiago",
+            "America/Havana",
+            "Australia/Lord_Howe",
+            "Asia/Kathmandu",
+        ] {
+            let table = look_up(name).unwrap();
+            let zones = [TimeZone::get(name).unwrap(), of_table(&table)];
+            assert_eq!(zones[1].iana_name(), Some(name));
+            let first_us = Date {
+                year: 2026,
+                month: 1,
+                day: 1,
+            }
+            .start_us();
+            for at_us in (0..1_500).map(|step| first_us + step * (DAY_US / 2 + 60_000_000)) {
+                let (start_us, end_us) = table.day(at_us);
+                assert!((start_us..end_us).contains(&at_us), "{name} {at_us}");
+                for zone in &zones {
+                    let time = Timestamp::from_microsecond(at_us.cast_signed()).unwrap();
+                    let start = time.to_zoned_datetime(zone.clone()).start_of_day().unwrap();
+                    assert_eq!(start.date().to_string(), table.date(at_us).to_string());
+                    assert_eq!(
+                        start.timestamp().as_microsecond(),
+                        start_us.cast_signed(),
+                        "{name}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_name_is_found_in_any_case_or_refused() {
+        assert_eq!(look_up("europe/berlin").unwrap().name, "Europe/Berlin");
+        assert!(look_up("utc").unwrap().is_utc());
+        for wrong in ["Berlin", "", "+01:00", "Etc/Unknown"] {
+            assert!(look_up(wrong).is_err(), "{wrong}");
+        }
+    }
+}

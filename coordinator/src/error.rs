@@ -1,0 +1,45 @@
+//! Errors at start-up and shutdown.
+
+use coordinator_driver::storage::StoreError;
+use coordinator_services::credentials::member;
+use coordinator_services::private_files::FileError;
+use std::net::SocketAddr;
+
+/// Why a coordinator could not start or had to stop.
+#[derive(Debug, thiserror::Error)]
+pub enum CoordinatorError {
+    /// It would have been reachable from other machines, in clear text.
+    #[error(
+        "will not listen on {address}: it is not a loopback address, and only a member of a cluster has TLS"
+    )]
+    NotLoopback {
+        /// Asked for.
+        address: SocketAddr,
+    },
+    /// The port is taken, or may not be used.
+    #[error("cannot listen on {address}: {source}")]
+    Listen {
+        /// Asked for.
+        address: SocketAddr,
+        /// Why.
+        source: std::io::Error,
+    },
+    /// A file or folder of its own.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The replicated log.
+    #[error("the log cannot be opened: {0}")]
+    Log(#[from] StoreError),
+    /// The tracking store.
+    #[error("the tracking store cannot be opened: {0}")]
+    Tracking(#[from] coordinator_tracking::TrackingError),
+    /// The artifact store.
+    #[error("the artifact store cannot be opened: {0}")]
+    Blobs(#[from] coordinator_tracking::BlobError),
+    /// Its standing in a cluster.
+    #[error(transparent)]
+    Member(#[from] Box<member::MemberError>),
+    /// It could not become ready.
+    #[error("the coordinator could not become ready: {0}")]
+    Start(String),
+}

@@ -1,0 +1,158 @@
+//! Delivers notifications: the messages of a channel one after the other, and all channels at the same time.
+//!
+//! A message is composed in the log before its first try, and removed by the log after the receiver has accepted it. A
+//! leader that dies in between leaves it to the next, which sends the same message again.
+
+use coordinator_core::commands::{Command, ComposeMessage, NoteDelivery};
+use coordinator_core::notifications::{Channel, cut_to};
+use coordinator_core::state::State;
+use coordinator_driver::DriverHandle;
+use coordinator_services::channels::{self, Receiver};
+use coordinator_services::credentials::encryption::Seal;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use platform_spec::LEADER;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+const SECOND_US: u64 = 1_000_000;
+/// A burst is over when nothing new has come for this long.
+const QUIET_US: u64 = 3 * SECOND_US;
+/// Longest time that a notice waits for the end of its burst.
+const LONGEST_BURST_US: u64 = 60 * SECOND_US;
+/// The pause after a failed try doubles from one second up to this.
+const LONGEST_PAUSE_US: u64 = 300 * SECOND_US;
+/// An error may quote a mail server, and is stored in the log.
+const LONGEST_ERROR_BYTES: usize = 500;
+
+/// Decides which channels are due. A new leader starts with none paused, so it tries each at once.
+#[derive(Debug, Default)]
+struct Pacing(BTreeMap<u64, Pace>);
+
+#[derive(Debug, Default)]
+struct Pace {
+    /// The revision of the channel that was tried last.
+    revision: u64,
+    is_busy: bool,
+    /// 0 unless the last try has failed.
+    pause_us: u64,
+    ended_us: u64,
+}
+
+impl Pacing {
+    /// The channels to try now. They count as busy until [`Self::end`].
+    fn begin(&mut self, state: &State, now_us: u64) -> Vec<u64> {
+        let mut before = std::mem::take(&mut self.0);
+        let mut due = Vec::new();
+        for channel in &state.notifications().channels {
+            let known = before.remove(&channel.id);
+            let known = known.filter(|pace| pace.is_busy || pace.revision == channel.revision);
+            let mut pace = known.unwrap_or_default();
+            // Distances and not deadlines, so that a clock that is set back stops no channel.
+            let is_paused = now_us.abs_diff(pace.ended_us) < pace.pause_us;
+            if !pace.is_busy && !is_paused && has_message(channel, now_us) {
+                (pace.is_busy, pace.revision) = (true, channel.revision);
+                due.push(channel.id);
+            }
+            self.0.insert(channel.id, pace);
+        }
+        due
+    }
+
+    fn end(&mut self, channel: u64, is_delivered: bool, now_us: u64) {
+        if let Some(pace) = self.0.get_mut(&channel) {
+            (pace.is_busy, pace.ended_us) = (false, now_us);
+            pace.pause_us = match is_delivered {
+                true => 0,
+                false => (2 * pace.pause_us).clamp(SECOND_US, LONGEST_PAUSE_US),
+            };
+        }
+    }
+}
+
+/// Whether a message is under way, or a burst is complete.
+fn has_message(channel: &Channel, now_us: u64) -> bool {
+    let waiting = channel.queue.waiting();
+    let ends = waiting.front().zip(waiting.back());
+    channel.queue.sending.is_some()
+        || ends.is_some_and(|(oldest, newest)| {
+            now_us.abs_diff(newest.at_us) >= QUIET_US
+                || now_us.abs_diff(oldest.at_us) >= LONGEST_BURST_US
+        })
+}
+
+/// The command that records the end of a try. `None` for an error that the log has already, so that an outage does not
+/// fill the log and the audit.
+fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Command> {
+    let known = channel.queue.failure.as_ref().map(|one| &one.error);
+    let is_news = error.is_none() || error.as_ref() != known;
+    is_news.then_some(Command::NoteDelivery(NoteDelivery {
+        channel: channel.id,
+        key,
+        error,
+    }))
+}
+
+pub async fn run(driver: DriverHandle, seal: Seal) {
+    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut pacing = Pacing::default();
+    let mut tries = FuturesUnordered::new();
+    let (driver, seal) = (&driver, &seal);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {
+                let due = driver.read(|state| pacing.begin(state, coordinator_driver::now_us()));
+                tries.extend(due.into_iter().map(|id| async move { (id, deliver(driver, seal, id).await) }));
+            }
+            Some((id, delivered)) = tries.next() => pacing.end(id, delivered.is_some(), coordinator_driver::now_us()),
+        }
+    }
+}
+
+/// One try. `Some` if the receiver has accepted the message and the log has recorded that.
+async fn deliver(driver: &DriverHandle, seal: &Seal, id: u64) -> Option<()> {
+    let is_composed =
+        |state: &State| Some(state.notifications().channel(id)?.queue.sending.is_some());
+    if driver.read(is_composed)? {
+        // A leader that was replaced without knowing it must not repeat an old message after newer ones.
+        driver.linearize().await.ok()?;
+    } else {
+        propose(
+            driver,
+            Command::ComposeMessage(ComposeMessage { channel: id }),
+        )
+        .await?;
+    }
+    let (message, receiver) = driver.read(|state| {
+        let channel = state.notifications().channel(id)?;
+        let message = channels::message(channel.queue.sending.as_ref()?);
+        Some((message, Receiver::of(state, seal, channel)))
+    })?;
+    let sent = receiver.send(&message).await;
+    let outcome = if sent.is_ok() { "delivered" } else { "failed" };
+    metrics::counter!("coordinator_notification_tries_total", "outcome" => outcome).increment(1);
+    let error = sent.as_ref().err().map(|error| match &error.hint {
+        Some(hint) => format!("{error}; {hint}"),
+        None => error.to_string(),
+    });
+    let error = error.map(|error| cut_to(&error, LONGEST_ERROR_BYTES));
+    let command =
+        driver.read(|state| record(state.notifications().channel(id)?, message.key, error));
+    if let Some(command) = command {
+        propose(driver, command).await?;
+    }
+    sent.ok()
+}
+
+async fn propose(driver: &DriverHandle, command: Command) -> Option<()> {
+    let applied = driver.propose(LEADER, None, command).await;
+    if let Err(error) = &applied {
+        tracing::warn!(%error, "a step of a notification could not be recorded; it is tried again");
+    }
+    applied.ok().map(drop)
+}
+
+#[cfg(test)]
+mod tests;

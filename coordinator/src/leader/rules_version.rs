@@ -1,0 +1,85 @@
+//! Has entries applied by the newest rules that every coordinator supports. After an upgrade that is once the last of
+//! them has started with the new program.
+
+use coordinator_core::commands::{AdoptRules, Command};
+use coordinator_core::state::State;
+use coordinator_driver::DriverHandle;
+use platform_spec::{FEATURE_LEVEL, LEADER, RULES_LEVEL};
+use std::time::Duration;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+pub async fn run(driver: DriverHandle) {
+    let mut applied = driver.watch();
+    loop {
+        applied.borrow_and_update();
+        let (rules, due) = driver.read(|state| (state.rules(), due(state)));
+        if rules >= FEATURE_LEVEL {
+            return;
+        }
+        if let Some(level) = due {
+            let command = Command::AdoptRules(AdoptRules { level });
+            match driver.propose(LEADER.to_owned(), None, command).await {
+                Ok(_) => tracing::info!(level, "the log follows the rules of a newer level"),
+                Err(error) => {
+                    tracing::warn!(%error, level, "newer rules wait for the next try");
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+            }
+        } else if applied.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The level to go on with, if it is a newer one.
+fn due(state: &State) -> Option<u32> {
+    let cluster = state.cluster();
+    let supported = match cluster.coordinators.is_empty() {
+        true => FEATURE_LEVEL,
+        false => cluster.feature_level.min(FEATURE_LEVEL),
+    };
+    Some(supported).filter(|level| *level >= RULES_LEVEL && *level > state.rules())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coordinator_core::commands::{Entry, FoundCluster, SetCoordinator};
+
+    #[test]
+    fn the_rules_follow_the_oldest_program_and_are_adopted_once() {
+        let mut state = State::default();
+        let mut index = 0;
+        let mut apply = |state: &mut State, command| {
+            index += 1;
+            let entry = Entry {
+                stamp_us: 1,
+                actor: LEADER.to_owned(),
+                idempotency_key: None,
+                command,
+            };
+            state.apply(index, &entry);
+        };
+        assert_eq!(
+            due(&state),
+            Some(FEATURE_LEVEL),
+            "alone, it decides by itself"
+        );
+        let address = "10.0.0.1:7300".to_owned();
+        let older = Command::FoundCluster(FoundCluster {
+            address: address.clone(),
+            feature_level: 10,
+            credential: "c1".to_owned(),
+        });
+        apply(&mut state, older);
+        assert_eq!(due(&state), None, "a program of this level cannot read it");
+        let upgraded = Command::SetCoordinator(SetCoordinator {
+            id: 1,
+            address,
+            feature_level: FEATURE_LEVEL,
+        });
+        apply(&mut state, upgraded);
+        assert_eq!(due(&state), Some(FEATURE_LEVEL));
+    }
+}

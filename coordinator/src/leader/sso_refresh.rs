@@ -1,0 +1,111 @@
+//! Asks the provider about everybody who has signed on, halfway through the life of their tokens. Its answer extends the
+//! tokens, changes their tenant and role, or ends them. While it gives none, the tokens expire.
+
+use coordinator_core::commands::{Command, EndAccess, RenewAccount};
+use coordinator_core::sso::Account;
+use coordinator_core::state::State;
+use coordinator_driver::DriverHandle;
+use coordinator_services::credentials::sso::{Sealed, SignOnClient, profile};
+use futures::StreamExt as _;
+use platform_spec::{LEADER, UserName};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Requests to the provider at a time.
+const AT_ONCE: usize = 8;
+/// After a failure the next try is this part of a token's life later: ten tries fit before the token expires.
+const TRIES_PER_LIFE: u64 = 20;
+
+pub async fn run(driver: DriverHandle, client: Arc<SignOnClient>) {
+    let mut tried_us = BTreeMap::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let now_us = coordinator_driver::now_us();
+        let due = driver.read(|state| due(state, &tried_us, now_us));
+        tried_us.extend(due.iter().map(|user| (user.clone(), now_us)));
+        let (driver, client) = (&driver, &*client);
+        let renewals = futures::stream::iter(due).for_each_concurrent(AT_ONCE, |user| async move {
+            if let Err(why) = renew(driver, client, &user).await {
+                tracing::warn!(%user, why, "sign-on was not renewed; the leader will try again");
+            }
+        });
+        renewals.await;
+    }
+}
+
+fn due(state: &State, tried_us: &BTreeMap<UserName, u64>, now_us: u64) -> Vec<UserName> {
+    let Ok(settings) = state.sign_on_settings() else {
+        return Vec::new();
+    };
+    let life_us = settings.token_life_ms * 1000;
+    let is_due = |account: &&Account| {
+        let tried_us = tried_us.get(&account.user);
+        account.sealed_refresh.is_some()
+            && account.confirmed_us + life_us / 2 <= now_us
+            && tried_us.is_none_or(|tried_us| tried_us + life_us / TRIES_PER_LIFE <= now_us)
+    };
+    let due = state.accounts().filter(is_due);
+    due.map(|account| account.user.clone()).collect()
+}
+
+async fn renew(
+    driver: &DriverHandle,
+    client: &SignOnClient,
+    user: &UserName,
+) -> Result<(), String> {
+    let (account, registered) =
+        driver.read(|state| (state.account(user).cloned(), client.registration(state)));
+    let account = account.map_err(|refusal| refusal.message)?;
+    let (settings, registration) = registered.map_err(|refusal| refusal.message)?;
+    let Some(sealed) = &account.sealed_refresh else {
+        return Ok(());
+    };
+    let (user, confirmed_us) = (user.clone(), account.confirmed_us);
+    let end = |reason: String| {
+        Command::EndAccess(EndAccess {
+            user: user.clone(),
+            confirmed_us: Some(confirmed_us),
+            reason: Some(reason),
+        })
+    };
+    let what = Sealed::RefreshToken(&account.subject);
+    let Some(refresh_token) = client.open(&settings, what, sealed) else {
+        let reason = "the refresh token belongs to another client id or another cluster";
+        return propose(driver, end(reason.to_owned())).await;
+    };
+    let refreshed = client
+        .provider
+        .refresh(&registration, &account.subject, &refresh_token)
+        .await;
+    let (profile, failure) = match refreshed.person {
+        Ok(person) => (Some(profile(person)), None),
+        Err(error) if error.refuses_person() => {
+            return propose(driver, end(error.to_string())).await;
+        }
+        Err(error) => (None, Some(error.to_string())),
+    };
+    let sealed_refresh = refreshed
+        .refresh_token
+        .map(|new| client.close(&settings, what, &new));
+    let sealed_refresh = sealed_refresh
+        .transpose()
+        .map_err(|error| error.to_string())?;
+    if profile.is_some() || sealed_refresh.is_some() {
+        let renewal = RenewAccount {
+            user,
+            confirmed_us,
+            profile,
+            sealed_refresh,
+        };
+        propose(driver, Command::RenewAccount(renewal)).await?;
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+/// The state refuses the command if the person has signed on again meanwhile. That needs no handling.
+async fn propose(driver: &DriverHandle, command: Command) -> Result<(), String> {
+    let applied = driver.propose(LEADER, None, command).await;
+    applied.map(drop).map_err(|error| error.to_string())
+}

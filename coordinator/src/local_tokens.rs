@@ -1,0 +1,125 @@
+//! Access tokens of the local administrator, agent and gateway, stored in the data folder.
+
+use crate::config::CoordinatorConfig;
+use crate::error::CoordinatorError;
+use coordinator_admission::policy::Role;
+use coordinator_core::access::Token;
+use coordinator_core::commands::{self, Command};
+use coordinator_core::state::{Event, State};
+use coordinator_driver::{DriverHandle, now_us};
+use coordinator_services::credentials::member::Member;
+use coordinator_services::credentials::secrets::{hash_secret, token_id, token_secret};
+use coordinator_services::private_files::{FileError, write_private};
+use platform_spec::{LEADER, TenantName, UserName};
+use std::io::ErrorKind;
+use std::path::Path;
+
+/// Secrets kept in files of this machine.
+pub(crate) struct LocalTokens {
+    pub admin: Option<String>,
+    pub agent: Option<String>,
+    pub gateway: Option<String>,
+}
+
+impl LocalTokens {
+    /// A coordinator alone has both. Of a cluster the first has the administrator's, made when it
+    /// begins: later it may not lead, and only reads it.
+    pub async fn of(
+        driver: &DriverHandle,
+        member: Option<&Member>,
+        config: &CoordinatorConfig,
+    ) -> Result<Self, CoordinatorError> {
+        let folder = &config.data_folder;
+        let path = folder.join("admin.token");
+        if member.is_some_and(|member| !member.is_founder() || member.has_begun(folder)) {
+            let kept = std::fs::read_to_string(&path).ok();
+            let admin = kept.map(|secret| secret.trim().to_owned());
+            return Ok(Self {
+                admin,
+                agent: None,
+                gateway: None,
+            });
+        }
+        let user = &config.local_user;
+        let admin = ensure_local_token(driver, &path, user, Role::PlatformAdmin).await?;
+        if member.is_some() {
+            return Ok(Self {
+                admin: Some(admin),
+                agent: None,
+                gateway: None,
+            });
+        }
+        let path = folder.join("agent.token");
+        let agent = ensure_local_token(driver, &path, "agent", Role::Agent).await?;
+        let path = folder.join("gateway.token");
+        let gateway = ensure_local_token(driver, &path, "gateway", Role::Gateway).await?;
+        Ok(Self {
+            admin: Some(admin),
+            agent: Some(agent),
+            gateway: Some(gateway),
+        })
+    }
+}
+
+/// The secret kept in `path`, made and registered when there is none, or when the state does not
+/// know it (a folder whose log was lost). One that was revoked is replaced: without it nobody could ask for another.
+async fn ensure_local_token(
+    driver: &DriverHandle,
+    path: &Path,
+    user: &str,
+    role: Role,
+) -> Result<String, CoordinatorError> {
+    let file_error = |source| FileError {
+        path: path.to_owned(),
+        source,
+    };
+    let mut secret = match std::fs::read_to_string(path) {
+        Ok(text) if text.trim().len() >= 32 => text.trim().to_owned(),
+        Ok(_) => write_secret(path)?,
+        Err(error) if error.kind() == ErrorKind::NotFound => write_secret(path)?,
+        Err(error) => return Err(file_error(error).into()),
+    };
+    let holds = |state: &State| {
+        let token = state.tokens().get(&hash_secret(&secret));
+        token.map(|token| token.holds(now_us()))
+    };
+    match driver.read(holds) {
+        Some(true) => return Ok(secret),
+        Some(false) => secret = write_secret(path)?,
+        None => {}
+    }
+    let hash = hash_secret(&secret);
+    let token = Token {
+        id: token_id().map_err(|error| file_error(std::io::Error::other(error)))?,
+        user: UserName::new(user).map_err(|error| file_error(std::io::Error::other(error)))?,
+        tenant: TenantName::default_tenant(),
+        role,
+        created_us: now_us(),
+        expires_us: None,
+        revoked: false,
+        created_by: None,
+        grantor: None,
+    };
+    let applied = driver
+        .propose(
+            LEADER,
+            None,
+            Command::CreateToken(commands::CreateToken { hash, token }),
+        )
+        .await
+        .map_err(|error| CoordinatorError::Start(error.to_string()))?;
+    match applied.events.first() {
+        Some(Event::Rejected { refusal }) => Err(CoordinatorError::Start(refusal.message.clone())),
+        _ => Ok(secret),
+    }
+}
+
+fn write_secret(path: &Path) -> Result<String, CoordinatorError> {
+    let file_error = |source| FileError {
+        path: path.to_owned(),
+        source,
+    };
+    let secret = token_secret().map_err(|error| file_error(std::io::Error::other(error)))?;
+    write_private(path, secret.as_bytes()).map_err(file_error)?;
+    Ok(secret)
+}

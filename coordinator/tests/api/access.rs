@@ -1,0 +1,188 @@
+//! Delegated tokens, the removal of a person, and the visibility of runs tracked outside the platform.
+
+use crate::harness::Platform;
+use coordinator_admission::policy::Role::{Member, TenantAdmin};
+use serde_json::{Value, json};
+
+async fn status(platform: &Platform, secret: &str, request: &str, body: Value) -> u16 {
+    let (method, path) = request.split_once(' ').unwrap();
+    platform
+        .send(method, path, secret, format!("{body}\n").into())
+        .await
+        .0
+}
+
+async fn works(platform: &Platform, secret: &str) -> bool {
+    status(platform, secret, "GET /v1/whoami", Value::Null).await == 200
+}
+
+async fn create(platform: &Platform, secret: &str, user: &str, role: &str) -> String {
+    let request = json!({"user": user, "tenant": "nlp", "role": role});
+    let created = platform.json("POST", "/v1/tokens", secret, &request).await;
+    created["secret"].as_str().unwrap().to_owned()
+}
+
+async fn token_path(platform: &Platform, secret: &str) -> String {
+    let whoami = platform
+        .json("GET", "/v1/whoami", secret, &Value::Null)
+        .await;
+    format!("/v1/tokens/{}", whoami["token"].as_str().unwrap())
+}
+
+#[tokio::test]
+async fn nobody_gains_rights_or_time_through_a_token() {
+    let platform = Platform::start().await;
+    let owner = platform.owner_in_nlp().await;
+    let ada = &owner.secret;
+    let eve = &platform.caller("", "eve", "nlp", TenantAdmin).await.secret;
+    let bob = &create(&platform, eve, "bob", "member").await;
+    let deputy = &create(&platform, eve, "deputy", "tenant-admin").await;
+    let shop = &create(&platform, ada, "shop", "viewer").await;
+    let script = &create(&platform, ada, "ada", "member").await;
+    let (run, epoch) = platform.place(&owner).await;
+    for (secret, user, tenant, role, expected) in [
+        (ada, "ada", "nlp", "tenant-admin", 403),
+        (ada, "ada", "vision", "viewer", 403),
+        (ada, "bob", "nlp", "viewer", 409),
+        (ada, "shop", "nlp", "member", 200),
+        (bob, "shop", "nlp", "viewer", 409),
+        (shop, "shop", "nlp", "member", 403),
+        (shop, "ada", "nlp", "viewer", 409),
+        (eve, "shop", "nlp", "member", 409),
+        (eve, "root", "nlp", "member", 409),
+        (eve, "node", "nlp", "agent", 403),
+        (eve, "ada", "nlp", "member", 200),
+        (&platform.run_token(run, epoch), "ada", "nlp", "viewer", 403),
+    ] {
+        let request = json!({"user": user, "tenant": tenant, "role": role});
+        assert_eq!(
+            status(&platform, secret, "POST /v1/tokens", request).await,
+            expected,
+            "{user}@{tenant} as {role}"
+        );
+    }
+    let renewals = [
+        (ada, shop, 200),
+        (eve, ada, 200),
+        (ada, ada, 403),
+        (eve, eve, 403),
+        (script, script, 403),
+        (deputy, eve, 403),
+    ];
+    for (row, (secret, target, expected)) in renewals.into_iter().enumerate() {
+        let request = format!("POST {}/renew", token_path(&platform, target).await);
+        assert_eq!(
+            status(&platform, secret, &request, json!({})).await,
+            expected,
+            "row {row}"
+        );
+    }
+    let revoke = format!("DELETE {}", token_path(&platform, ada).await);
+    assert_eq!(status(&platform, script, &revoke, Value::Null).await, 403);
+    assert_eq!(status(&platform, eve, &revoke, Value::Null).await, 200);
+    assert!(!works(&platform, shop).await && !works(&platform, script).await);
+}
+
+#[tokio::test]
+async fn removing_a_person_ends_tokens_invitations_and_schedules() {
+    let platform = Platform::start().await;
+    let admin = &platform.coordinator.admin_token.clone().unwrap();
+    platform.owner_in_nlp().await;
+    let lea = platform.caller("", "lea", "nlp", TenantAdmin).await;
+    let namesake = platform.caller("", "lea", "vision", Member).await;
+    platform.fill(&lea).await;
+    let bot = create(&platform, &lea.secret, "bot", "member").await;
+    let nested = create(&platform, &bot, "bot", "viewer").await;
+    let invitation = platform
+        .json("POST", "/v1/invitations", &lea.secret, &json!({}))
+        .await;
+    let accept = async |user: &str| {
+        let body = json!({"invitation": invitation["secret"], "user": user});
+        status(&platform, "", "POST /v1/invitations/accept", body).await
+    };
+    assert_eq!(accept("newcomer").await, 200);
+    assert_eq!(
+        status(
+            &platform,
+            admin,
+            "DELETE /v1/people/lea/access",
+            Value::Null
+        )
+        .await,
+        400
+    );
+    let path = "/v1/people/newcomer/access?dry_run=true";
+    let report = platform.json("DELETE", path, admin, &Value::Null).await;
+    assert_eq!(report["open_invitations"][0]["role"], "invitation");
+    for dry_run in [true, false] {
+        let path = format!("/v1/people/lea/access?tenant=nlp&dry_run={dry_run}");
+        let report = platform.json("DELETE", &path, admin, &Value::Null).await;
+        assert_eq!(report["tokens"].as_array().unwrap().len(), 5);
+        assert_eq!(report["remaining_tokens"][0]["user"], "newcomer");
+        assert_eq!(report["open_invitations"], json!([]));
+        for secret in [&lea.secret, &bot, &nested] {
+            assert_eq!(works(&platform, secret).await, dry_run);
+        }
+        let is_running = platform
+            .coordinator
+            .driver()
+            .read(|state| state.schedules().any(|(_, one)| one.paused.is_none()));
+        assert_eq!(is_running, dry_run);
+    }
+    assert!(works(&platform, &namesake.secret).await);
+    // Her return revives nothing.
+    platform.caller("", "lea", "nlp", TenantAdmin).await;
+    assert_eq!(accept("again").await, 404);
+    assert!(!works(&platform, &nested).await);
+}
+
+#[tokio::test]
+async fn colleagues_read_a_laptop_run_unless_it_is_private() {
+    let platform = Platform::start().await;
+    let ada = &platform.owner_in_nlp().await.secret;
+    let bob = &platform.caller("", "bob", "nlp", Member).await.secret;
+    let id = |number: u8| format!("local-{number:026}");
+    let open = async |secret: &str, run: u8, writer: u8, tags: Value, parent: Option<u8>| {
+        let record = json!({"s": 1, "k": "open", "name": "x", "tags": tags, "parent": parent.map(id), "started_us": 1});
+        let request = format!(
+            "POST /v1/tracking/{}/journal?writer=w-{writer:016}",
+            id(run)
+        );
+        status(&platform, secret, &request, record).await
+    };
+    let seen = async |secret: &str| {
+        let list = platform
+            .json("GET", "/v1/tracking", secret, &Value::Null)
+            .await;
+        list["runs"].as_array().unwrap().len()
+    };
+    open(ada, 1, 1, json!({}), None).await;
+    open(ada, 2, 1, json!({"platform.visibility": "private"}), None).await;
+    open(ada, 3, 1, json!({}), Some(2)).await;
+    // Resuming a run does not share it.
+    assert_eq!(open(ada, 2, 2, json!({}), None).await, 200);
+    assert_eq!((seen(ada).await, seen(bob).await), (3, 1));
+    assert_eq!(open(bob, 1, 3, json!({}), None).await, 403);
+    for (private, expected) in [(false, 3), (true, 1)] {
+        let path = format!("/v1/tracking/{}/visibility", id(2));
+        let changed = platform
+            .json("PUT", &path, ada, &json!({"private": private}))
+            .await;
+        assert_eq!(changed["runs"], json!([id(2), id(3)]));
+        assert_eq!(seen(bob).await, expected);
+    }
+    for tags in [
+        json!([]),
+        json!([{"key": "platform.visibility", "value": "Privat"}]),
+    ] {
+        platform
+            .json(
+                "POST",
+                "/api/2.0/mlflow/runs/create",
+                ada,
+                &json!({"tags": tags}),
+            )
+            .await;
+    }
+    assert_eq!((seen(ada).await, seen(bob).await), (5, 2));
+}

@@ -1,0 +1,13 @@
+//! The routes, asked over a coordinator's real port.
+
+mod access;
+mod agent_sessions;
+mod authorization;
+mod console_sessions;
+mod credentials;
+mod harness;
+mod mlflow;
+mod openapi;
+mod ownership;
+mod table;
+mod tracked_runs;

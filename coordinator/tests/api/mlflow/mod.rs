@@ -1,0 +1,6 @@
+//! The MLflow API.
+
+mod access;
+mod fuzz;
+mod requests;
+mod table;

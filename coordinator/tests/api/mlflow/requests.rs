@@ -1,0 +1,231 @@
+//! The API of MLflow, by plain requests. Its real clients are tried elsewhere.
+
+use crate::harness::{Caller, Platform};
+use coordinator_admission::policy::Role::{Member, Viewer};
+use serde_json::{Value, json};
+
+const API: &str = "/api/2.0/mlflow";
+
+async fn ask(platform: &Platform, caller: &Caller, method: &str, path: &str, body: Value) -> Value {
+    let path = format!("{API}/{path}");
+    platform.json(method, &path, &caller.secret, &body).await
+}
+
+async fn refused(
+    platform: &Platform,
+    caller: &Caller,
+    method: &str,
+    path: &str,
+    body: Value,
+) -> (u16, String) {
+    let path = format!("{API}/{path}");
+    let body = serde_json::to_vec(&body).unwrap();
+    let (status, text) = platform.send(method, &path, &caller.secret, body).await;
+    let error: Value = serde_json::from_str(&text).unwrap();
+    assert!(
+        error["message"]
+            .as_str()
+            .is_some_and(|text| !text.is_empty()),
+        "{text}"
+    );
+    (status, error["error_code"].as_str().unwrap().to_owned())
+}
+
+/// Two members of one tenant, and one of another.
+async fn people(platform: &Platform) -> (Caller, Caller, Caller) {
+    let owner = platform.owner_in_nlp().await;
+    let colleague = platform.caller("colleague", "bob", "nlp", Member).await;
+    let stranger = platform.caller("stranger", "eve", "vision", Member).await;
+    (owner, colleague, stranger)
+}
+
+#[tokio::test]
+async fn runs_of_an_experiment_are_seen_by_the_tenant_and_changed_by_who_began_them() {
+    let platform = Platform::start().await;
+    let (owner, colleague, stranger) = people(&platform).await;
+    let new = json!({"name": "churn", "new_field_of_2030": 1});
+    let experiment = ask(&platform, &owner, "POST", "experiments/create", new).await;
+    let id = &experiment["experiment_id"];
+    let new = json!({"experiment_id": id, "run_name": "first", "start_time": "1700000000123"});
+    let run = ask(&platform, &owner, "POST", "runs/create", new).await;
+    let info = &run["run"]["info"];
+    assert_eq!(
+        (&info["start_time"], &info["status"]),
+        (&json!(1_700_000_000_123_u64), &json!("RUNNING"))
+    );
+    let run = &info["run_id"];
+    let batch = json!({
+        "run_id": run,
+        "metrics": [{"key": "loss", "value": "NaN", "timestamp": 5, "step": 1}],
+        "params": [{"key": "lr", "value": "0.1"}],
+        "tags": [{"key": "mlflow.user", "value": "ada"}],
+    });
+    ask(&platform, &owner, "POST", "runs/log-batch", batch.clone()).await;
+
+    let search = json!({"experiment_ids": [id], "filter": "params.lr = '0.1'"});
+    let found = ask(&platform, &colleague, "POST", "runs/search", search.clone()).await;
+    let data = &found["runs"][0]["data"];
+    assert_eq!(data["metrics"][0]["value"], "NaN");
+    assert_eq!(data["params"], json!([{"key": "lr", "value": "0.1"}]));
+    let denied = refused(
+        &platform,
+        &colleague,
+        "POST",
+        "runs/log-batch",
+        batch.clone(),
+    )
+    .await;
+    assert_eq!(denied, (403, "PERMISSION_DENIED".to_owned()));
+    assert_eq!(
+        ask(&platform, &stranger, "POST", "runs/search", search).await,
+        json!({})
+    );
+    let denied = refused(&platform, &stranger, "POST", "runs/log-batch", batch).await;
+    assert_eq!(denied, (404, "RESOURCE_DOES_NOT_EXIST".to_owned()));
+    // The names of another tenant's experiments are free.
+    ask(
+        &platform,
+        &stranger,
+        "POST",
+        "experiments/create",
+        json!({"name": "churn"}),
+    )
+    .await;
+
+    // The same run, by the platform's own API.
+    let path = "/v1/tracking?where=name%20=%20%27first%27&details=true&sort=params.lr";
+    let listed = platform
+        .json("GET", path, &owner.secret, &Value::Null)
+        .await;
+    assert_eq!(&listed["runs"][0]["run"], run);
+    assert_eq!(listed["runs"][0]["params"]["lr"], "0.1");
+}
+
+#[tokio::test]
+async fn the_script_of_a_run_logs_to_that_run() {
+    let platform = Platform::start().await;
+    let owner = platform.owner_in_nlp().await;
+    let (run, epoch) = platform.place(&owner).await;
+    let secret = platform.run_token(run, epoch);
+    let script = Caller { secret, ..owner };
+    let begin = async || {
+        let created = ask(
+            &platform,
+            &script,
+            "POST",
+            "runs/create",
+            json!({"run_name": "x"}),
+        );
+        created.await["run"].clone()
+    };
+    let first = begin().await;
+    assert_eq!(first["info"]["run_id"], run.to_string());
+    let second = begin().await;
+    let id = second["info"]["run_id"].as_str().unwrap();
+    assert!(id.starts_with(&format!("{run}.")), "{id}");
+    let tags = second["data"]["tags"].as_array().unwrap();
+    assert!(tags.contains(&json!({"key": "mlflow.parentRunId", "value": run.to_string()})));
+}
+
+#[tokio::test]
+async fn files_of_a_run_are_its_artifacts_and_become_a_model() {
+    let platform = Platform::start().await;
+    let (owner, _, stranger) = people(&platform).await;
+    let run = ask(&platform, &owner, "POST", "runs/create", json!({})).await;
+    let info = &run["run"]["info"];
+    let folder = info["artifact_uri"]
+        .as_str()
+        .unwrap()
+        .replace("mlflow-artifacts:/", "");
+    let artifacts = "/api/2.0/mlflow-artifacts/artifacts";
+    let model = "flavors:\n  sklearn:\n    x: 1\n";
+    for (name, text) in [
+        ("MLmodel", model),
+        ("requirements.txt", "scikit-learn==1.6.0\n"),
+    ] {
+        let path = format!("{artifacts}/{folder}/model/{name}");
+        let put = platform.send("PUT", &path, &owner.secret, text.into());
+        assert_eq!(put.await, (200, String::new()));
+    }
+    let path = format!("{artifacts}/{folder}/model/MLmodel");
+    let read = async |caller: &Caller| {
+        platform
+            .send("GET", &path, &caller.secret, Vec::new())
+            .await
+    };
+    assert_eq!(read(&owner).await, (200, model.to_owned()));
+    assert_eq!(read(&stranger).await.0, 404);
+
+    ask(
+        &platform,
+        &owner,
+        "POST",
+        "registered-models/create",
+        json!({"name": "churn"}),
+    )
+    .await;
+    let source = format!("{}/model", info["artifact_uri"].as_str().unwrap());
+    let new = json!({"name": "churn", "source": source, "run_id": info["run_id"]});
+    let version = ask(&platform, &owner, "POST", "model-versions/create", new).await;
+    assert_eq!(version["model_version"]["version"], "1");
+    let known = platform
+        .json("GET", "/v1/models/churn", &owner.secret, &Value::Null)
+        .await;
+    let known = &known["versions"][0];
+    assert_eq!(
+        (&known["framework"], &known["run"]),
+        (&json!("mlflow"), &info["run_id"])
+    );
+    assert_eq!(
+        known["manifest"]["requirements"],
+        json!(["scikit-learn==1.6.0"])
+    );
+    let files = known["files"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|file| file["path"].as_str().unwrap());
+    assert_eq!(
+        files.collect::<Vec<_>>(),
+        ["MLmodel", "requirements.txt", "manifest.json"]
+    );
+    let taken = json!({"name": "churn"});
+    let taken = refused(
+        &platform,
+        &stranger,
+        "POST",
+        "registered-models/create",
+        taken,
+    )
+    .await;
+    assert_eq!(taken, (400, "RESOURCE_ALREADY_EXISTS".to_owned()));
+}
+
+#[tokio::test]
+async fn who_has_no_right_to_write_writes_nothing() {
+    let platform = Platform::start().await;
+    let owner = platform.owner_in_nlp().await;
+    let viewer = platform.caller("viewer", "vic", "nlp", Viewer).await;
+    let trace = json!({"trace": {"trace_info": {"trace_id": "tr-7"}}});
+    ask(&platform, &owner, "POST", "traces", trace).await;
+    let spans = "/api/2.0/mlflow-artifacts/artifacts/0/traces/tr-7/artifacts/traces.json";
+    for (caller, expected) in [(&viewer, 403), (&owner, 200)] {
+        let put = platform.send("PUT", spans, &caller.secret, "{}".into());
+        assert_eq!(put.await.0, expected, "{}", caller.name);
+    }
+    for (path, body) in [
+        ("experiments/create", json!({"name": "x"})),
+        ("runs/create", json!({})),
+        ("registered-models/create", json!({"name": "x"})),
+        ("logged-models", json!({"experiment_id": "0"})),
+        (
+            "traces",
+            json!({"trace": {"trace_info": {"trace_id": "tr-1"}}}),
+        ),
+    ] {
+        let denied = refused(&platform, &viewer, "POST", path, body).await;
+        assert_eq!(denied, (403, "PERMISSION_DENIED".to_owned()), "{path}");
+    }
+    let unknown = refused(&platform, &viewer, "GET", "no/such/endpoint", json!({})).await;
+    assert_eq!(unknown, (404, "ENDPOINT_NOT_FOUND".to_owned()));
+}

@@ -1,0 +1,214 @@
+//! Access to blobs, names of models and lasting responses, where a test needs several requests.
+
+use crate::harness::{Caller, PRIVATE, Platform};
+use axum::http::{Request, header};
+use coordinator_admission::policy::Role::{Member, PlatformAdmin, TenantAdmin};
+use coordinator_services::credentials::run_tokens::RunTokens;
+use http_body_util::{BodyExt as _, Full};
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn a_hash_opens_no_blob_to_who_has_not_uploaded_it() {
+    let platform = Platform::start().await;
+    let owner = platform.owner_in_nlp().await;
+    let stranger = platform.caller("stranger", "max", "vision", Member).await;
+    let sha256 = platform.fill(&owner).await["sha256"].clone();
+    let blob = format!("/v1/blobs/{sha256}");
+    let read = async || {
+        platform
+            .send("GET", &blob, &stranger.secret, Vec::new())
+            .await
+            .0
+    };
+    let submit = async || {
+        let spec = json!({"name": "x", "command": ["cat"], "tags": {"team": "a"}, "source_sha256": sha256});
+        let body = serde_json::to_vec(&json!({"spec": spec})).unwrap();
+        platform
+            .send("POST", "/v1/runs", &stranger.secret, body)
+            .await
+            .0
+    };
+    // Each record refers to the blob. The second has an escaped letter in its key.
+    let refer = async |writer: &str| {
+        let file = json!({"path": "f", "sha256": sha256, "size_bytes": 1});
+        let model = json!({"s": 1, "k": "model", "name": "mine", "framework": "x", "manifest": {}, "files": [file]});
+        let artifact = format!(
+            r#"{{"s":2,"k":"artifact","path":"f","sh\u0061256":"{sha256}","size_bytes":1}}"#
+        );
+        let run = format!("local-{}", "1".repeat(26));
+        let path = format!("/v1/tracking/{run}/journal?writer=w-000000000000000{writer}");
+        let lines = format!("{model}\n{artifact}\n").into_bytes();
+        let (status, text) = platform.send("POST", &path, &stranger.secret, lines).await;
+        assert_eq!(status, 200, "{text}");
+        text.matches("were not uploaded").count()
+    };
+    assert_eq!(
+        (read().await, submit().await, refer("1").await),
+        (404, 409, 2)
+    );
+    assert_eq!(read().await, 404, "it was only referred to");
+    // Nobody learns that the blob exists: other bytes are refused, and the right ones are accepted as if they were new.
+    let put = async |bytes: &str| {
+        let bytes = bytes.as_bytes().to_vec();
+        platform.send("PUT", &blob, &stranger.secret, bytes).await.0
+    };
+    assert_eq!(put("guessed").await, 400);
+    assert_eq!(read().await, 404);
+    assert_eq!((put(PRIVATE).await, put(PRIVATE).await), (201, 200));
+    assert_eq!(
+        (read().await, submit().await, refer("2").await),
+        (200, 200, 0)
+    );
+}
+
+#[tokio::test]
+async fn a_models_name_belongs_to_the_tenant_that_registered_it_first() {
+    let platform = Platform::start().await;
+    let admin = platform.coordinator.admin_token.clone().unwrap();
+    for tenant in ["blue", "red"] {
+        let tenant = json!({"name": tenant});
+        platform.json("POST", "/v1/tenants", &admin, &tenant).await;
+    }
+    let blue = platform.caller("blue", "ada", "blue", Member).await;
+    let red = platform.caller("red", "bob", "red", Member).await;
+    let register = async |caller: &Caller, run: u64, name: &str| {
+        let path = format!("/v1/tracking/local-{run:026}/journal?writer=w-0000000000000001");
+        let record = json!({
+            "s": 1, "k": "model", "name": name, "framework": "sklearn", "manifest": {"note": name}, "files": [],
+        });
+        let lines = format!("{record}\n").into_bytes();
+        let (_, text) = platform.send("POST", &path, &caller.secret, lines).await;
+        let answer: Value = serde_json::from_str(&text).unwrap();
+        answer["results"][0].clone()
+    };
+    assert_eq!(register(&blue, 1, "churn").await["version"], 1);
+    let refused = register(&red, 2, "churn").await;
+    let why = refused["error"].as_str().unwrap();
+    assert!(
+        why.contains("belongs to tenant blue") && why.contains("another name"),
+        "{why}"
+    );
+    assert_eq!(
+        register(&blue, 3, "churn").await["version"],
+        2,
+        "no number is lost"
+    );
+    assert_eq!(register(&red, 4, "churn-red").await["version"], 1);
+    // Everybody can read the names of models. Only the tenant can read the content of a version.
+    let seen = async |caller: &Caller| {
+        let model = platform.json("GET", "/v1/models/churn", &caller.secret, &Value::Null);
+        let model = model.await;
+        assert_eq!(model["tenant"], "blue");
+        assert_eq!(model["versions"].as_array().unwrap().len(), 2);
+        model["versions"][0]["manifest"].clone()
+    };
+    assert_eq!(seen(&blue).await, json!({"note": "churn"}));
+    assert_eq!(seen(&red).await, json!({}));
+}
+
+#[tokio::test]
+async fn an_answer_that_goes_on_ends_with_the_token_that_asked() {
+    let platform = Platform::start().await;
+    let admin = platform.coordinator.admin_token.clone().unwrap();
+    let token = json!({"user": "ada", "tenant": "default", "role": "member"});
+    let created = platform.json("POST", "/v1/tokens", &admin, &token).await;
+    let secret = created["secret"].as_str().unwrap();
+    let spec = json!({"name": "x", "command": ["true"], "tags": {"team": "a"}});
+    let run = json!({"spec": spec});
+    let run = platform.json("POST", "/v1/runs", secret, &run).await["run"]["id"].clone();
+    let run = run.as_str().unwrap();
+    let mut answers = Vec::new();
+    for what in ["watch", "logs?follow=true"] {
+        let uri = format!(
+            "http://{}/v1/runs/{run}/{what}",
+            platform.coordinator.address
+        );
+        let request = Request::get(uri).header(header::AUTHORIZATION, format!("Bearer {secret}"));
+        let request = request.body(Full::default()).unwrap();
+        let answer = platform.client.request(request).await.unwrap();
+        assert_eq!(answer.status(), 200);
+        answers.push(answer.into_body());
+    }
+    let path = format!("/v1/tokens/{}", created["token"]["id"].as_str().unwrap());
+    platform.json("DELETE", &path, &admin, &Value::Null).await;
+    for body in answers {
+        // The response breaks off instead of ending, so that the client asks again.
+        assert!(body.collect().await.is_err());
+    }
+    let asked_again = platform.send("GET", "/v1/whoami", secret, Vec::new()).await;
+    assert_eq!(asked_again.0, 401);
+}
+
+#[tokio::test]
+async fn who_administers_a_division_reads_the_models_of_its_teams() {
+    let platform = Platform::start().await;
+    let admin = platform.coordinator.admin_token.clone().unwrap();
+    for tenant in [
+        json!({"name": "research"}),
+        json!({"name": "nlp", "parent": "research"}),
+    ] {
+        platform.json("POST", "/v1/tenants", &admin, &tenant).await;
+    }
+    let owner = platform.caller("owner", "ada", "nlp", Member).await;
+    let head = platform.caller("head", "eve", "research", TenantAdmin);
+    let head = head.await;
+    let colleague = platform.caller("colleague", "bob", "research", Member);
+    let colleague = colleague.await;
+    let sha256 = platform.fill(&owner).await["sha256"].clone();
+    for (caller, hidden, status) in [(&head, false, 200), (&colleague, true, 404)] {
+        let secret = &caller.secret;
+        let model = platform.json("GET", "/v1/models/churn", secret, &Value::Null);
+        let is_hidden = model.await["contents_hidden"].as_bool();
+        assert_eq!(is_hidden.unwrap_or(false), hidden, "{}", caller.name);
+        let path = format!("/v1/blobs/{sha256}");
+        let read = platform.send("GET", &path, secret, Vec::new()).await;
+        assert_eq!(read.0, status, "{}", caller.name);
+    }
+}
+
+#[tokio::test]
+async fn a_run_speaks_for_who_submitted_it_and_not_for_an_administrator_of_their_name() {
+    let platform = Platform::start().await;
+    let admin = platform.coordinator.admin_token.clone().unwrap();
+    let tenant = json!({"name": "nlp"});
+    platform.json("POST", "/v1/tenants", &admin, &tenant).await;
+    let owner = platform.caller("owner", "ada", "nlp", Member).await;
+    platform
+        .caller("namesake", "ada", "default", PlatformAdmin)
+        .await;
+    let (run, epoch) = platform.place(&owner).await;
+    let material = coordinator_services::credentials::encryption::material(
+        None,
+        &platform.folder.path().join("coordinator"),
+    );
+    let token = RunTokens::new(&material.unwrap()).token(run.0, epoch.0);
+    let asked = async || {
+        platform
+            .send("GET", "/v1/whoami", &token, Vec::new())
+            .await
+            .0
+    };
+    assert_eq!(asked().await, 200);
+    let own = platform.json("GET", "/v1/whoami", &owner.secret, &Value::Null);
+    let own = format!("/v1/tokens/{}", own.await["token"].as_str().unwrap());
+    platform.json("DELETE", &own, &admin, &Value::Null).await;
+    assert_eq!(asked().await, 401);
+}
+
+#[tokio::test]
+async fn who_revokes_the_machines_own_token_is_let_in_after_a_restart() {
+    let platform = Platform::start().await;
+    let admin = platform.coordinator.admin_token.clone().unwrap();
+    let own = platform.json("GET", "/v1/whoami", &admin, &Value::Null);
+    let own = format!("/v1/tokens/{}", own.await["token"].as_str().unwrap());
+    platform.json("DELETE", &own, &admin, &Value::Null).await;
+    let platform = platform.restarted().await;
+    let ask = async |secret: &str| {
+        platform
+            .send("GET", "/v1/whoami", secret, Vec::new())
+            .await
+            .0
+    };
+    let new = platform.coordinator.admin_token.clone().unwrap();
+    assert_eq!((ask(&admin).await, ask(&new).await), (401, 200));
+}

@@ -1,0 +1,83 @@
+//! Tracked runs whose node is lost.
+
+use crate::harness::Platform;
+use coordinator_admission::policy::Role::Member;
+use coordinator_core::commands::{self, Command};
+use platform_spec::{MemberKey, NodeName};
+use serde_json::{Value, json};
+
+/// Loses the node as a new leader does that has never heard of it.
+async fn lose_node(platform: &Platform, unsent: impl IntoIterator<Item = MemberKey>) {
+    let node = NodeName::new("node-1").unwrap();
+    let commands = [
+        Command::NoteUnsent(commands::NoteUnsent {
+            node: node.clone(),
+            members: unsent.into_iter().collect(),
+        }),
+        Command::LoseNode(commands::LoseNode {
+            node,
+            silent_since_us: None,
+        }),
+    ];
+    for command in commands {
+        let applied = platform
+            .coordinator
+            .driver()
+            .propose("leader", None, command);
+        applied.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_run_that_lost_its_node_and_waits_for_another_is_not_over() {
+    let platform = Platform::start().await;
+    let owner = platform.caller("owner", "ada", "default", Member).await;
+    let (run, _) = platform.place(&owner).await;
+    let open = json!({
+        "s": 1, "k": "open", "name": "x", "tags": {}, "parent": null, "started_us": 1, "context": {},
+    });
+    let journal = format!("/v1/tracking/{run}/journal?writer=w-0000000000000001");
+    let opened = platform.send("POST", &journal, &owner.secret, format!("{open}\n").into());
+    assert_eq!(opened.await.0, 200);
+    lose_node(&platform, []).await;
+    let path = format!("/v1/tracking/{run}");
+    let status = async || {
+        let tracked = platform.json("GET", &path, &owner.secret, &Value::Null);
+        tracked.await["status"].clone()
+    };
+    assert_eq!(status().await, "running");
+    let cancel = format!("/v1/runs/{run}/cancel");
+    let cancelled = platform
+        .json("POST", &cancel, &owner.secret, &json!({}))
+        .await;
+    assert_eq!(cancelled["state"], "cancelled");
+    assert_eq!(status().await, "failed");
+}
+
+#[tokio::test]
+async fn what_a_dead_node_has_not_sent_is_told_after_the_coordinator_has_started_anew() {
+    let platform = Platform::start().await;
+    let owner = platform.caller("owner", "ada", "default", Member).await;
+    let (run, _) = platform.place(&owner).await;
+    let member = MemberKey {
+        run,
+        attempt: 1,
+        member: 0,
+    };
+    lose_node(&platform, [member]).await;
+    let cancel = format!("/v1/runs/{run}/cancel");
+    platform
+        .json("POST", &cancel, &owner.secret, &json!({}))
+        .await;
+    let platform = platform.restarted().await;
+    let ask = async |path: &str| {
+        platform
+            .json("GET", path, &owner.secret, &Value::Null)
+            .await
+    };
+    let unsent = ask(&format!("/v1/runs/{run}")).await["unsent"].clone();
+    assert_eq!(unsent, json!([{"node": "node-1", "is_lost": true}]));
+    let node = ask("/v1/nodes/node-1").await;
+    let why = node["reason"].as_str().unwrap();
+    assert!(why.ends_with(&format!("logs of {run}")), "{why}");
+}
