@@ -1,4 +1,4 @@
-//! Has the log number the versions of models: see `coordinator_core`'s `state/models`.
+//! Has the log number the versions of models: see `coordinator_core::models`.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;

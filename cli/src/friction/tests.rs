@@ -75,6 +75,8 @@ fn every_phrase_that_names_a_cause_is_in_a_message() {
         "cli/src/local",
         "cli/project/src/pack",
         "coordinator/core/src",
+        "coordinator/scheduler/src",
+        "coordinator/admission/src",
         "coordinator/api/src",
         "coordinator/driver/src",
         "coordinator/services/src",

@@ -1,7 +1,7 @@
 //! The edge: HTTP/JSON for people and the SDK, gRPC for agents, one port for both.
 //!
 //! Handlers check the caller's rights, propose a change or read the state, and convert. They decide nothing: rules are
-//! in `coordinator_core::policy`, changes in `State::apply`.
+//! in `coordinator_admission`, changes in `State::apply`.
 
 mod access;
 pub mod cluster;

@@ -4,7 +4,7 @@
 //! What is kept cannot lie. It is the free capacity of each pool, taken from one state at one log index,
 //! and a state is the same wherever it stands at that index (I11). Before each plan the nodes that an
 //! entry has changed since are read again, and so is every node on which the plan before tried
-//! something, for a proposal is not yet fact. Who holds what and until when ([`super::reserve`], [`super::claims`]) is
+//! something, for a proposal is not yet fact. Who holds what and until when ([`crate::backfill`], [`crate::preemption`]) is
 //! of the state alone, and read again where something changed once it is asked for. Choices do not depend on what was kept for how long: a
 //! property test holds a kept planner to what a new one proposes, plan by plan. And were it wrong all the
 //! same, `apply` checks every item.
@@ -59,7 +59,7 @@ fn pools_moved<'a>(state: &'a State, plan: &Plan) -> BTreeSet<&'a PoolName> {
 }
 
 impl Planner {
-    /// Proposes devices for waiting runs, and which runs give way to them: the same as [`super::plan`].
+    /// Proposes devices for waiting runs, and which runs give way to them: the same as [`plan`].
     pub fn plan(&mut self, state: &State, now_us: u64) -> Plan {
         self.plan_counted(state, now_us).0
     }

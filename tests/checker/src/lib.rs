@@ -6,7 +6,7 @@
 //! is stopped without a right, too early or in vain, and no device idles while a run waits that may
 //! have it. Its code is as plain as it can be, and quadratic where that is plainer.
 //!
-//! Architecture invariant: of `coordinator_core` it uses the types of `model`, the reads of `state`
+//! Architecture invariant: of `coordinator_core` it uses the stored types, the reads of `State`
 //! that nothing is derived in, and the plan itself. It asks no function that the planner or admission
 //! decides by; `tests/architecture` holds that. What it leaves to other tests: in which order tenants take
 //! their turns, which of several possible victims is the cheapest, and what is foretold of a run or spent of

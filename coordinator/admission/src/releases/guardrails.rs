@@ -1,7 +1,7 @@
 //! Guardrails of deployments. Each rule has one tier: none can pass a hard one, some want a reason, and some
 //! a second person.
 //!
-//! Like [`super::resolve`] for runs, this fills in every default first and judges what came of it, so that no
+//! Like [`crate::runs::resolve`] for runs, this fills in every default first and judges what came of it, so that no
 //! client passes a rule by leaving a field out. What its runs are charged to, and whether they could ever
 //! start, is judged where every other run is admitted.
 

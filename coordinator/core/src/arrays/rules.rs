@@ -3,7 +3,7 @@
 //! Elements beyond what an array may have at once are held in its own line, where no plan looks at
 //! them; one moves to the queue whenever another has ended. So the cap holds whatever a planner
 //! proposes: only what is queued can be placed. The lines are derived from the runs:
-//! [`super::State::reindex`] makes them anew.
+//! [`State::reindex`] makes them anew.
 
 use super::index::ArrayLine;
 use super::types::Array;

@@ -1,4 +1,4 @@
-//! The details of audit entries as releases before [`AUDIT_RECORDS_LEVEL`](crate::model::AUDIT_RECORDS_LEVEL) wrote
+//! The details of audit entries as releases before [`AUDIT_RECORDS_LEVEL`](platform_spec::AUDIT_RECORDS_LEVEL) wrote
 //! them: text, in part by `Debug`. Their logs are replayed, and their coordinators may stand beside this one, so every
 //! byte stays. Commands and settings of later releases have no text here.
 

@@ -28,7 +28,7 @@ impl DeviceGrant {
             })
     }
 
-    /// What it is charged for each microsecond now, in the units of [`super::CHARGE_PER_MICRO`].
+    /// What it is charged for each microsecond now, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charge_rate(&self) -> u128 {
         u128::from(self.share_milli) * u128::from(self.price_now_micro())
     }
@@ -59,7 +59,7 @@ impl DeviceGrant {
         }
     }
 
-    /// What it was charged between two moments, in the units of [`super::CHARGE_PER_MICRO`].
+    /// What it was charged between two moments, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charged(&self, granted_us: u64, since_us: u64, until_us: u64) -> u128 {
         self.stretches(granted_us, until_us)
             .map(|stretch| {

@@ -3,7 +3,7 @@
 //!
 //! One may only follow what exists already, so every dependency points to a smaller id and no cycle
 //! can be made. Whoever waits is filed under what it waits for, so an end looks at its own followers
-//! alone. The index is derived from the runs: [`super::State::reindex`] makes it anew.
+//! alone. The index is derived from the runs: [`State::reindex`] makes it anew.
 
 use crate::runs::{Cancellation, RunOutcome, RunPhase};
 use crate::state::{Event, State};

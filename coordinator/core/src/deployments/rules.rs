@@ -1,4 +1,4 @@
-//! Deployments: what people ask of them. What follows by itself is in [`rollout`].
+//! Deployments: what people ask of them. What follows by itself is in [`super::rollout`].
 //!
 //! A release is judged once, when it is asked for, and what it was admitted with never changes: whoever
 //! agrees to it agrees to just that, and a replica that starts a month later starts with the same.

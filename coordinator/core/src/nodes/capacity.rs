@@ -2,9 +2,9 @@
 //! so that neither admission nor a plan scans them: a submit looks at makes of nodes and a plan at what
 //! changed since the last.
 //!
-//! Derived and not stored. Whatever changes a node says so ([`super::State::note_node`],
-//! [`super::State::note_grants`]), as does what changes when a run there will end
-//! ([`super::State::note_end`]), and [`super::State::violations`] compares all of it with a scan.
+//! Derived and not stored. Whatever changes a node says so ([`State::note_node`],
+//! [`State::note_grants`]), as does what changes when a run there will end
+//! ([`State::note_end`]), and [`State::violations`] compares all of it with a scan.
 
 use super::index::Capacity;
 use super::types::Node;

@@ -84,7 +84,7 @@ pub struct DeviceGrants {
 
 impl DeviceGrants {
     /// Whether `grant` fits beside what is granted already, where so much of the device's memory is given
-    /// out ([`super::MemberDemand::memory_given_out`]).
+    /// out (`MemberDemand::memory_given_out`).
     pub fn fits(&self, grant: Grant, given_out_mib: u64) -> bool {
         !self.is_withheld
             && self.share_milli + grant.share_milli <= WHOLE_DEVICE_MILLI

@@ -4,7 +4,7 @@ use crate::state::{Event, State};
 use platform_spec::{AUDIT_RECORDS_LEVEL, AuditEntry, OutboxBody, OutboxRecord};
 
 impl State {
-    /// Whether audit entries hold a [`Record`](super::commands::Record), and not the text of earlier releases.
+    /// Whether audit entries hold a [`Record`](crate::audit::Record), and not the text of earlier releases.
     pub(crate) fn audits_records(&self) -> bool {
         self.rules >= AUDIT_RECORDS_LEVEL
     }

@@ -4,7 +4,7 @@
 //! A run that names several pools stands in the lines of each: apart from those who name that pool
 //! sooner, for they go before it.
 //!
-//! Derived from the runs and not stored: [`super::State::reindex`] makes it anew.
+//! Derived from the runs and not stored: [`crate::state::State::reindex`] makes it anew.
 
 use super::types::QueuePlace;
 use crate::runs::Run;

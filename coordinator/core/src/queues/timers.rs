@@ -3,7 +3,7 @@
 //!
 //! Held outside of the lines that a plan looks along, in order of time, so that a run which waits for
 //! a moment costs a plan nothing. Time enters by the log: whatever entry brings it lets go of runs
-//! whose wait is over, and the leader sends [`super::Command::Tick`] when something is due and
+//! whose wait is over, and the leader sends `Command::Tick` when something is due and
 //! nothing else happens.
 
 use super::index::Timers;

@@ -30,7 +30,7 @@ impl QueuePlace {
         self.run
     }
 
-    /// Its level; [`super::OVERDUE`] goes first.
+    /// Its level; [`super::levels::OVERDUE`] goes first.
     pub fn level(self) -> u32 {
         self.level
     }

@@ -512,7 +512,7 @@ impl Member {
     }
 
     /// What it is charged for each microsecond while it holds its devices, in the units of
-    /// [`super::CHARGE_PER_MICRO`].
+    /// [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charge_rate(&self) -> u128 {
         self.devices.iter().map(DeviceGrant::charge_rate).sum()
     }

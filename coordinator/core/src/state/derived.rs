@@ -1,4 +1,4 @@
-//! What is derived from the runs (and by [`super::capacity`] from the nodes) and kept beside them, so that a plan
+//! What is derived from the runs (and from the nodes) and kept beside them, so that a plan
 //! never scans: the queues, which runs are active, stopping or owed a place, what each tenant holds, and who
 //! ran what last. Not stored in a snapshot.
 
@@ -42,7 +42,7 @@ pub(crate) fn note_stoppable(stoppable: &mut Stoppable, run: &Run, is_added: boo
 }
 
 /// What [`State`] computes from its facts and updates with every entry, so that admission and plans need no scan.
-/// [`State::violations`] compares it with a fresh computation.
+/// [`super::State::violations`] compares it with a fresh computation.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Derived {
     /// What there is and what is free, by pool.

@@ -4,7 +4,7 @@
 //! finds none later in it, and a line that met a ceiling meets it again: equal runs behind are passed
 //! over without a look. Where devices are kept for others until a time, the room of a run is what they
 //! leave before then, and what finds none is remembered for each such room. The pass is bounded by
-//! [`super::MOST_LINES_REFUSED`], which counts distinct lines and not runs, so that nobody's long queue
+//! [`crate::MOST_LINES_REFUSED`], which counts distinct lines and not runs, so that nobody's long queue
 //! can hide another tenant's run that fits.
 
 use super::defragmentation::{self, Gathering};

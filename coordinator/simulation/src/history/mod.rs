@@ -1,7 +1,7 @@
 //! A platform's own history played again through the scheduler that planned it, with its quotas or
 //! others: who would have waited how long, who would have been stopped, and what it would have cost.
 //!
-//! Played by [`coordinator_core::scheduler::Trial`]: the same commands, the same admission, the same
+//! Played by [`coordinator_scheduler::Trial`]: the same commands, the same admission, the same
 //! plans. What is known of a run is when it was submitted and how long it held its devices at last.
 //! What cannot be known is assumed, and each assumption stands beside its code in [`replay`].
 
