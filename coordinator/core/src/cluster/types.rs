@@ -23,13 +23,6 @@ pub struct Cluster {
     pub credentials: BTreeMap<String, Holder>,
 }
 
-impl Cluster {
-    /// Whether every coordinator supports what came with this feature level.
-    pub fn supports(&self, level: u32) -> bool {
-        self.coordinators.is_empty() || self.feature_level >= level
-    }
-}
-
 /// One coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinator {
@@ -82,6 +75,11 @@ pub enum Holder {
 }
 
 impl Cluster {
+    /// Whether every coordinator supports what came with this feature level.
+    pub fn supports(&self, level: u32) -> bool {
+        self.coordinators.is_empty() || self.feature_level >= level
+    }
+
     /// Whether this credential is this party's.
     pub fn knows(&self, credential: &str, holder: &Holder) -> bool {
         self.credentials.get(credential) == Some(holder)

@@ -3,7 +3,6 @@
 
 use super::types::Preemption;
 use crate::nodes::fits_now;
-use crate::quotas::live_grants;
 use crate::runs::{Run, RunPhase, StopReason};
 use crate::state::{Event, State};
 use coordinator_admission::quotas::Meter;
@@ -175,7 +174,7 @@ impl State {
         }
         let holds_model = demand.only_model.as_deref().is_some_and(|model| {
             let attempt = victim.last_attempt();
-            attempt.is_some_and(|attempt| live_grants(attempt).any(|grant| grant.model == model))
+            attempt.is_some_and(|attempt| attempt.live_grants().any(|grant| grant.model == model))
         });
         let borrower = (&victim.tenant, holds_model);
         if self.reclaims_as(claimant, demand, borrower, &given_milli, &claimed_milli) {

@@ -5,7 +5,7 @@
 //! given back under the one that it was granted as. Derived and not stored.
 
 use super::index::Counts;
-use crate::runs::{Attempt, DeviceGrant, MemberPhase, Run};
+use crate::runs::{DeviceGrant, Run};
 use crate::state::State;
 use coordinator_admission::quotas::{self, Meter, Quota, Spare};
 use coordinator_admission::workload::{MemberDemand, WorkloadSpec};
@@ -21,15 +21,6 @@ pub(crate) fn by_model<'a>(
         *models.entry(grant.model.clone()).or_default() += u64::from(grant.share_milli);
     }
     models
-}
-
-/// What the members of an attempt which have not ended hold.
-pub(crate) fn live_grants(attempt: &Attempt) -> impl Iterator<Item = &DeviceGrant> {
-    attempt
-        .members
-        .iter()
-        .filter(|member| member.phase != MemberPhase::Ended)
-        .flat_map(|member| &member.devices)
 }
 
 fn find(counts: &Counts, pool: &PoolName, model: &str, tenant: &TenantName) -> u64 {

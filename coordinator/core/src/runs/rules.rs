@@ -3,7 +3,7 @@
 use super::types::{
     Attempt, Cancellation, EndKind, MemberEnd, MemberPhase, Run, RunOutcome, RunPhase, StopReason,
 };
-use crate::state::{Event, Outcome, State, held_milli, note_stoppable};
+use crate::state::{Event, Outcome, State, note_stoppable};
 use coordinator_admission::policy::Role;
 use coordinator_admission::runs::{self, Admitted};
 use coordinator_admission::workload::{Element, Submission, WorkloadSpec};
@@ -209,7 +209,7 @@ impl State {
             return Vec::new();
         }
         attempt.stopping = Some(reason);
-        let held = held_milli(attempt);
+        let held = attempt.held_milli();
         if let Some(run) = self.runs.get(&id)
             && let Some(pool) = run.last_pool().cloned()
         {

@@ -54,13 +54,6 @@ pub struct Run {
     pub home: Option<TenantName>,
 }
 
-impl Run {
-    /// The tenant of who submitted it.
-    pub fn users_tenant(&self) -> &TenantName {
-        self.home.as_ref().unwrap_or(&self.tenant)
-    }
-}
-
 /// Who asked to stop a run, and why.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cancellation {
@@ -350,6 +343,11 @@ impl EndKind {
 }
 
 impl Run {
+    /// The tenant of who submitted it.
+    pub fn users_tenant(&self) -> &TenantName {
+        self.home.as_ref().unwrap_or(&self.tenant)
+    }
+
     /// The last attempt, if any was made.
     pub fn last_attempt(&self) -> Option<&Attempt> {
         self.attempts.last()
@@ -450,10 +448,7 @@ impl Run {
     /// Thousandths of devices that it holds now: less than it asked for once members of a gang have
     /// ended.
     pub fn held_milli(&self) -> u64 {
-        self.live_members()
-            .flat_map(|member| &member.devices)
-            .map(|grant| u64::from(grant.share_milli))
-            .sum()
+        self.last_attempt().map_or(0, Attempt::held_milli)
     }
 
     /// Since when its live attempt has done work that a stop would lose: since its last checkpoint, or
@@ -519,6 +514,21 @@ impl Member {
 }
 
 impl Attempt {
+    /// The grants of the ranks that have not ended.
+    pub(crate) fn live_grants(&self) -> impl Iterator<Item = &DeviceGrant> {
+        self.members
+            .iter()
+            .filter(|member| member.phase != MemberPhase::Ended)
+            .flat_map(|member| &member.devices)
+    }
+
+    /// Thousandths of devices that the attempt still holds.
+    pub(crate) fn held_milli(&self) -> u64 {
+        self.live_grants()
+            .map(|grant| u64::from(grant.share_milli))
+            .sum()
+    }
+
     /// Every member has ended.
     pub fn is_over(&self) -> bool {
         self.members

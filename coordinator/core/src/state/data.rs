@@ -8,6 +8,7 @@ use crate::budgets::Budgets;
 use crate::cluster::Cluster;
 use crate::costs::FinanceHistory;
 use crate::deployments::Deployment;
+use crate::fair_share;
 use crate::models::NumberedModel;
 use crate::nodes::{BoundAgent, Node};
 use crate::notifications::Notifications;
@@ -18,7 +19,7 @@ use crate::runs::Run;
 use crate::schedules::Schedules;
 use crate::secrets::Secrets;
 use crate::sso::Directory;
-use crate::{fair_share, support};
+use crate::support::Support;
 use coordinator_admission::policy::{Policy, Pool};
 use coordinator_admission::quotas::{Tenant, TenantTree};
 use coordinator_admission::{Refusal, RefusalKind, Surroundings};
@@ -66,8 +67,8 @@ pub struct State {
     pub(crate) arrays: BTreeMap<ArrayId, Array>,
     #[serde(default, skip_serializing_if = "Pipelines::is_empty")]
     pub(crate) pipelines: Pipelines,
-    #[serde(default, skip_serializing_if = "support::Support::is_empty")]
-    pub(crate) support: support::Support,
+    #[serde(default, skip_serializing_if = "Support::is_empty")]
+    pub(crate) support: Support,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) schedules: Schedules,
     #[serde(default, skip_serializing_if = "Notifications::is_empty")]
@@ -142,7 +143,7 @@ impl Default for State {
             recent: BTreeMap::new(),
             arrays: BTreeMap::new(),
             pipelines: Pipelines::default(),
-            support: support::Support::default(),
+            support: Support::default(),
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
@@ -292,7 +293,7 @@ impl State {
             recent: self.recent.clone(),
             arrays: self.arrays.clone(),
             pipelines: Pipelines::default(),
-            support: support::Support::default(),
+            support: Support::default(),
             schedules: BTreeMap::new(),
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),

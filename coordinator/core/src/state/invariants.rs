@@ -13,6 +13,10 @@ pub struct Violation {
     pub seen: String,
 }
 
+fn violation(invariant: &'static str, seen: String) -> Violation {
+    Violation { invariant, seen }
+}
+
 impl State {
     /// Every invariant that can be read off one state.
     pub fn violations(&self) -> Vec<Violation> {
@@ -26,24 +30,16 @@ impl State {
             .into_iter()
             .chain(self.arrays_keep_to_their_caps(&fresh))
             .chain(self.steps_end_with_their_pipelines(&fresh));
-        violations.extend(unkept.map(|seen| Violation {
-            invariant: "I6",
-            seen,
-        }));
+        violations.extend(unkept.map(|seen| violation("I6", seen)));
         violations.extend(self.usage_is_the_sum_of_grants(&fresh));
         if self.derived.queues != fresh.derived.queues {
-            violations.push(Violation {
-                invariant: "I11",
-                seen: "runs wait in another order than after a snapshot is read".to_owned(),
-            });
+            let seen = "runs wait in another order than after a snapshot is read".to_owned();
+            violations.push(violation("I11", seen));
         }
         violations.extend(self.admission_held_for_every_live_run());
         violations.extend(self.budgets_are_the_sum_of_charges());
         let odd = self.recent_adds_up().into_iter();
-        violations.extend(odd.map(|seen| Violation {
-            invariant: "I9",
-            seen,
-        }));
+        violations.extend(odd.map(|seen| violation("I9", seen)));
         violations
     }
 
@@ -59,25 +55,21 @@ impl State {
                     || share != grants.share_milli
                     || memory != grants.memory_mib
                 {
-                    violations.push(Violation {
-                        invariant: "I1",
-                        seen: format!(
-                            "{name} {}: {share} thousandths and {memory} MiB granted",
-                            device.id
-                        ),
-                    });
+                    let seen = format!(
+                        "{name} {}: {share} thousandths and {memory} MiB granted",
+                        device.id
+                    );
+                    violations.push(violation("I1", seen));
                 }
             }
             let devices = node.description.devices.iter().zip(&node.devices);
             for (device, grants) in devices {
                 if grants.is_withheld != node.withholds(&device.id) {
-                    violations.push(Violation {
-                        invariant: "I1",
-                        seen: format!(
-                            "{name} {}: withheld {}, and its faults say otherwise",
-                            device.id, grants.is_withheld
-                        ),
-                    });
+                    let seen = format!(
+                        "{name} {}: withheld {}, and its faults say otherwise",
+                        device.id, grants.is_withheld
+                    );
+                    violations.push(violation("I1", seen));
                 }
             }
             // Not compared with capacity: a node may come back smaller than what it holds, and then
@@ -93,10 +85,8 @@ impl State {
                     (cpu + member.cpu_milli, memory + member.memory_mib)
                 });
             if reserved != (node.cpu_reserved_milli, node.memory_reserved_mib) {
-                violations.push(Violation {
-                    invariant: "I1",
-                    seen: format!("{name}: CPU or memory reserved is not what members hold"),
-                });
+                let seen = format!("{name}: CPU or memory reserved is not what members hold");
+                violations.push(violation("I1", seen));
             }
         }
         violations
@@ -121,23 +111,19 @@ impl State {
                         member.phase != MemberPhase::Ended && member.node == *name
                     });
                 if !live {
-                    violations.push(Violation {
-                        invariant: "I2",
-                        seen: format!("{name}: {key:?} holds, and is not live"),
-                    });
+                    let seen = format!("{name}: {key:?} holds, and is not live");
+                    violations.push(violation("I2", seen));
                 }
             }
         }
         for run in self.runs.values() {
             for attempt in run.attempts.iter().rev().skip(1) {
                 if !attempt.is_over() {
-                    violations.push(Violation {
-                        invariant: "I3",
-                        seen: format!(
-                            "{} attempt {} is live beside a later one",
-                            run.id, attempt.number
-                        ),
-                    });
+                    let seen = format!(
+                        "{} attempt {} is live beside a later one",
+                        run.id, attempt.number
+                    );
+                    violations.push(violation("I3", seen));
                 }
             }
         }
@@ -169,20 +155,16 @@ impl State {
                 || self.derived.stopping.contains(&run.id) != stopping
                 || self.live.contains(&run.id) == run.is_ended()
             {
-                violations.push(Violation {
-                    invariant: "I6",
-                    seen: format!(
-                        "{}: phase {:?}, queued {in_queue}, alive {alive}",
-                        run.id, run.phase
-                    ),
-                });
+                let seen = format!(
+                    "{}: phase {:?}, queued {in_queue}, alive {alive}",
+                    run.id, run.phase
+                );
+                violations.push(violation("I6", seen));
             }
         }
         if queued != expected {
-            violations.push(Violation {
-                invariant: "I6",
-                seen: format!("{queued} queued, {expected} waiting"),
-            });
+            let seen = format!("{queued} queued, {expected} waiting");
+            violations.push(violation("I6", seen));
         }
         violations
     }
@@ -192,30 +174,24 @@ impl State {
     fn usage_is_the_sum_of_grants(&self, fresh: &Self) -> Vec<Violation> {
         let mut violations = Vec::new();
         if self.derived.capacity != fresh.derived.capacity {
-            violations.push(Violation {
-                invariant: "I9",
-                seen: format!(
-                    "capacity: {:?} counted, {:?}",
-                    self.derived.capacity, fresh.derived.capacity
-                ),
-            });
+            let seen = format!(
+                "capacity: {:?} counted, {:?}",
+                self.derived.capacity, fresh.derived.capacity
+            );
+            violations.push(violation("I9", seen));
         }
         if (&self.derived.timers, &self.derived.queues)
             != (&fresh.derived.timers, &fresh.derived.queues)
         {
-            violations.push(Violation {
-                invariant: "I6",
-                seen: format!("{:?} is not what the runs wait for", self.derived.timers),
-            });
+            let seen = format!("{:?} is not what the runs wait for", self.derived.timers);
+            violations.push(violation("I6", seen));
         }
         if self.derived.stoppable != fresh.derived.stoppable {
-            violations.push(Violation {
-                invariant: "I9",
-                seen: format!(
-                    "may be stopped: {:?}, {:?}",
-                    self.derived.stoppable, fresh.derived.stoppable
-                ),
-            });
+            let seen = format!(
+                "may be stopped: {:?}, {:?}",
+                self.derived.stoppable, fresh.derived.stoppable
+            );
+            violations.push(violation("I9", seen));
         }
         for (what, counted, summed) in [
             ("used", &self.derived.used_milli, &fresh.derived.used_milli),
@@ -226,39 +202,31 @@ impl State {
             ),
         ] {
             if counted != summed {
-                violations.push(Violation {
-                    invariant: "I9",
-                    seen: format!("{what}: {counted:?} counted, {summed:?} granted"),
-                });
+                let seen = format!("{what}: {counted:?} counted, {summed:?} granted");
+                violations.push(violation("I9", seen));
             }
         }
         if self.derived.model_use != fresh.derived.model_use {
-            violations.push(Violation {
-                invariant: "I9",
-                seen: format!(
-                    "of models: {:?} counted, {:?} granted",
-                    self.derived.model_use, fresh.derived.model_use
-                ),
-            });
+            let seen = format!(
+                "of models: {:?} counted, {:?} granted",
+                self.derived.model_use, fresh.derived.model_use
+            );
+            violations.push(violation("I9", seen));
         }
         if self.derived.memory_sums_mib != fresh.derived.memory_sums_mib {
-            violations.push(Violation {
-                invariant: "I13",
-                seen: format!(
-                    "memory in sum: {:?} counted, {:?} granted",
-                    self.derived.memory_sums_mib, fresh.derived.memory_sums_mib
-                ),
-            });
+            let seen = format!(
+                "memory in sum: {:?} counted, {:?} granted",
+                self.derived.memory_sums_mib, fresh.derived.memory_sums_mib
+            );
+            violations.push(violation("I13", seen));
         }
         for run in self.active_runs() {
             let recorded = run
                 .last_attempt()
                 .map_or(0, |attempt| attempt.borrowed_milli);
             if recorded > 0 && !run.spec.preemptible {
-                violations.push(Violation {
-                    invariant: "I9",
-                    seen: format!("{}: borrows, and could not give it back", run.id),
-                });
+                let seen = format!("{}: borrows, and could not give it back", run.id);
+                violations.push(violation("I9", seen));
             }
         }
         violations
@@ -273,13 +241,11 @@ impl State {
             let counted = (meter.spent(self.time_us), meter.rate());
             let is_spent = counted.0 >= account.budget.amount_charge();
             if counted != charged || meter.reached != is_spent {
-                violations.push(Violation {
-                    invariant: "I13",
-                    seen: format!(
-                        "budget {}: {counted:?} counted, {charged:?} charged, reached {}",
-                        account.budget.name, meter.reached
-                    ),
-                });
+                let seen = format!(
+                    "budget {}: {counted:?} counted, {charged:?} charged, reached {}",
+                    account.budget.name, meter.reached
+                );
+                violations.push(violation("I13", seen));
             }
         }
         violations
@@ -302,10 +268,8 @@ impl State {
                 .flat_map(|m| &m.devices)
             {
                 if grant.memory_mib > asked {
-                    violations.push(Violation {
-                        invariant: "I13",
-                        seen: format!("{id}: {} MiB granted of {asked}", grant.memory_mib),
-                    });
+                    let seen = format!("{id}: {} MiB granted of {asked}", grant.memory_mib);
+                    violations.push(violation("I13", seen));
                 }
             }
         }

@@ -18,4 +18,3 @@ pub use derived::*;
 pub use event::*;
 pub(crate) use handler::*;
 pub use invariants::*;
-pub(crate) use reindex::*;

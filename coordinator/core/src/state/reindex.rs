@@ -3,8 +3,8 @@
 use super::data::State;
 use super::derived::note_stoppable;
 use crate::queues::Queues;
-use crate::quotas::{ModelUse, live_grants};
-use crate::runs::{Attempt, DeviceGrant, RunPhase};
+use crate::quotas::ModelUse;
+use crate::runs::{DeviceGrant, RunPhase};
 use coordinator_admission::workload::Submission;
 use platform_spec::{PoolName, RunId, TenantName};
 
@@ -48,9 +48,9 @@ impl State {
                 RunPhase::Active => {
                     self.derived.active.insert(id);
                     if let (Some(attempt), Some(pool)) = (run.last_attempt(), run.last_pool()) {
-                        let held = held_milli(attempt);
+                        let held = attempt.held_milli();
                         self.count_use(&run.tenant, pool, held, true);
-                        self.count_models(&run.tenant, pool, live_grants(attempt), true);
+                        self.count_models(&run.tenant, pool, attempt.live_grants(), true);
                         if attempt.stopping.is_some() {
                             self.note_stopping(id, &run.tenant, pool, held);
                         } else {
@@ -80,16 +80,9 @@ impl State {
             if self.tenants.is_metered_by_model(pool)
                 && let Some(attempt) = self.runs.get(&id).and_then(|run| run.last_attempt())
             {
-                let grants: Vec<DeviceGrant> = live_grants(attempt).cloned().collect();
+                let grants: Vec<DeviceGrant> = attempt.live_grants().cloned().collect();
                 self.count_models_stopping(tenant, pool, &grants, true);
             }
         }
     }
-}
-
-/// Thousandths of devices that the members of an attempt which have not ended hold.
-pub(crate) fn held_milli(attempt: &Attempt) -> u64 {
-    live_grants(attempt)
-        .map(|grant| u64::from(grant.share_milli))
-        .sum()
 }

@@ -1,7 +1,7 @@
 //! When one member fits a node, as those who hold something of it leave one after the other.
 
 use super::holders::{Holder, Moment, UNKNOWN_US};
-use crate::fit::fits_beside;
+use coordinator_admission::runs::fits;
 use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use platform_spec::WHOLE_DEVICE_MILLI;
@@ -82,8 +82,8 @@ pub fn offer<'a>(
     let mut leaving = holders.into_iter();
     // Whether it fits is only asked where enough is free: it asks every device for its model.
     while free.len() < demand.devices as usize
-        || fits_beside(
-            node,
+        || fits(
+            &node.description,
             demand,
             |position| free.contains(&position),
             cpu_milli,
