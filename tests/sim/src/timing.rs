@@ -1,6 +1,7 @@
 //! The phases of a simulation, and the durations that several actors share.
 
 use std::time::Duration;
+
 /// For so long things go wrong; then all faults heal, and everything must come to an end.
 pub const FAULTY_US: u64 = 45_000_000;
 

@@ -6,23 +6,40 @@ use platform_architecture::workspace::{Crate, crate_in, crates};
 
 /// Each crate of the product, and the crates directly below it. A crate may depend on all crates that it reaches here.
 const LAYERS: &str = "
-    spec:
     proto:                  spec
     transport:              proto
     gateway:                transport
-    coordinator/core:       spec
+
+    coordinator/admission:  spec
+    coordinator/core:       coordinator/admission
+    coordinator/scheduler:  coordinator/core
+    coordinator/simulation: coordinator/scheduler
     coordinator/replica:    coordinator/core
     coordinator/finance:    coordinator/core
-    coordinator/simulation: coordinator/core
     coordinator/tracking:   spec
     coordinator/reports:    spec
     coordinator/delivery:   transport
-    coordinator/sign-on:    transport
-    coordinator:            coordinator/replica coordinator/finance coordinator/tracking coordinator/reports
-    coordinator:            coordinator/delivery coordinator/sign-on
+    coordinator/sso:        transport
+    coordinator/driver:     coordinator/replica coordinator/tracking transport
+    coordinator/services:   coordinator/driver coordinator/scheduler coordinator/delivery coordinator/reports coordinator/sso
+    coordinator/api:        coordinator/services coordinator/finance
+    coordinator/mlflow:     coordinator/api
+    coordinator:            coordinator/mlflow
+
     agent/core:             spec
-    agent:                  agent/core transport
-    cli:                    agent coordinator gateway cli/version coordinator/simulation
+    agent/host:             agent/core
+    agent/telemetry:        agent/host transport
+    agent/runtime:          agent/telemetry
+    agent/docker:           agent/runtime
+    agent:                  agent/docker
+
+    cli/output:             agent/host proto
+    cli/client:             cli/output coordinator/finance transport
+    cli/project:            cli/output
+    cli/views:              cli/project coordinator/reports
+    cli/commands:           cli/client cli/views agent/runtime coordinator
+    cli/daemon:             cli/client agent coordinator gateway
+    cli:                    cli/commands cli/daemon cli/version coordinator/simulation
 ";
 
 fn top_folder(path: &str) -> &str {

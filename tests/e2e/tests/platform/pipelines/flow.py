@@ -1,4 +1,4 @@
-"""Steps that each reach one number in another way. `pipeline_cache.rs` fills in the numbers, and edits them."""
+"""Steps that each reach one number in another way. `cache.rs` fills in the numbers, and edits them."""
 
 import ctypes
 import dataclasses
