@@ -145,6 +145,24 @@ impl Client {
         self.document(Method::GET, path, Payload::Empty, None).await
     }
 
+    /// Sends a JSON body by POST, with an idempotency key.
+    pub async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, Failure> {
+        self.change(Method::POST, path, body).await
+    }
+
+    /// Sends a JSON body by PUT, with an idempotency key.
+    pub async fn put<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, Failure> {
+        self.change(Method::PUT, path, body).await
+    }
+
     /// Changes something: done once, however often the connection breaks.
     pub async fn change<T: DeserializeOwned>(
         &self,

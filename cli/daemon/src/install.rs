@@ -143,11 +143,10 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
         }
         text
     };
-    printer.result(
+    printer.finish(
         &serde_json::json!({"steps": steps, "dry_run": install.dry_run}),
         text,
-    )?;
-    Ok(exit::DONE)
+    )
 }
 
 /// Before anything is written.

@@ -99,6 +99,11 @@ fn scaled(bytes: u64, unit: u64, name: &str) -> String {
     }
 }
 
+/// A number with its noun in the singular or plural: `1 file`, `2 files`.
+pub fn count(number: u64, one: &str, several: &str) -> String {
+    format!("{number} {}", if number == 1 { one } else { several })
+}
+
 /// Thousandths, without idle zeros: `1.5`, `8`.
 pub fn milli(milli: u64) -> String {
     let text = format!("{}.{:03}", milli / 1000, milli % 1000);

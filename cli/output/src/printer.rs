@@ -2,7 +2,7 @@
 //! standard error carries what is said beside it (plans, progress, notes, errors). Rendering is done
 //! by the pure functions of the other modules and of `cli-views`; only this file writes.
 
-use crate::failure::{Failure, exit};
+use crate::failure::{Failure, Outcome, exit};
 use crate::{Colour, Paint, amounts, escapes, tables};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use platform_proto::http::{FromBooks, MissingRecords};
@@ -89,6 +89,11 @@ impl Printer {
             self.text(&text(self.out));
             Ok(())
         }
+    }
+
+    /// Prints the final [`Self::result`] of a command, and returns success.
+    pub fn finish<T: Serialize>(&self, value: &T, text: impl FnOnce(Paint) -> String) -> Outcome {
+        self.result(value, text).map(|()| exit::DONE)
     }
 
     /// A report from the books, with a warning where they are not whole.

@@ -11,7 +11,6 @@ use cli_client::{Client, Global, parse, with_query};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Paint, Printer, amounts};
 use coordinator_reports::friction::FrictionCause;
-use http::Method;
 use platform_proto::http::{AskRequest, CloseRequest, HelpList, HelpView};
 use ranking::Text;
 use serde::Serialize;
@@ -270,7 +269,7 @@ async fn request(client: &Client, printer: &Printer, verb: Verb) -> Outcome {
                 run,
                 dry_run,
             };
-            let request: HelpView = client.change(Method::POST, "/v1/help", &asked).await?;
+            let request: HelpView = client.post("/v1/help", &asked).await?;
             show(&request)?;
             printer.note(&match dry_run {
                 true => "nothing was sent".to_owned(),
@@ -288,11 +287,7 @@ async fn request(client: &Client, printer: &Printer, verb: Verb) -> Outcome {
         Verb::Show { id } => show(&client.get(&format!("/v1/help/{id}")).await?)?,
         Verb::Close { id, answer } => {
             let request: HelpView = client
-                .change(
-                    Method::POST,
-                    &format!("/v1/help/{id}/close"),
-                    &CloseRequest { answer },
-                )
+                .post(&format!("/v1/help/{id}/close"), &CloseRequest { answer })
                 .await?;
             printer.result(&request, |_| {
                 format!("closed request {id} of {}", request.user)

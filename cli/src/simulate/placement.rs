@@ -68,8 +68,7 @@ fn replay(printer: &Printer, nodes: &Path, pods: &Path, order: &Path, out: &Path
         .replay(arrivals, BufWriter::new(decisions))
         .map_err(|fault| failure(&fault, order))?;
     let summary = Summary::of(replay.tally(), settled, started.elapsed());
-    printer.result(&summary, |_| summary.text())?;
-    Ok(exit::DONE)
+    printer.finish(&summary, |_| summary.text())
 }
 
 /// What a replay came to.

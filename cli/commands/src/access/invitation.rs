@@ -4,7 +4,6 @@ use clap::Args;
 use cli_client::{Client, parse};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{ClusterView, InvitationRequest, TokenCreated};
 use serde_json::json;
 
@@ -77,9 +76,7 @@ pub async fn create(client: &Client, printer: &Printer, args: Invite) -> Outcome
         tenant: args.tenant,
         ttl_ms: args.ttl_ms,
     };
-    let created: TokenCreated = client
-        .change(Method::POST, "/v1/invitations", &request)
-        .await?;
+    let created: TokenCreated = client.post("/v1/invitations", &request).await?;
     let link = Link {
         url: client.url().to_owned(),
         authority: cluster.authority,

@@ -8,7 +8,6 @@ use cli_client::config::{self, ClientFile, Endpoint};
 use cli_client::{Client, Global, escape, fetch_authority};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, terminal};
-use http::Method;
 use platform_proto::http::{
     InvitationAnswer, SIGN_ON_CLI_PREFIX, SignOnOffer, TokenCreated, TokenView, Whoami,
 };
@@ -57,8 +56,7 @@ pub struct Login {
 /// `platform whoami`.
 pub async fn whoami(client: &Client, printer: &Printer) -> Outcome {
     let whoami: Whoami = client.get("/v1/whoami").await?;
-    printer.result(&whoami, |_| cli_views::whoami(&whoami, client.url()))?;
-    Ok(exit::DONE)
+    printer.finish(&whoami, |_| cli_views::whoami(&whoami, client.url()))
 }
 
 /// `platform login`.
@@ -136,7 +134,7 @@ async fn accept(link: &Link, user: Option<String>) -> Result<Endpoint, Failure> 
         user,
     };
     let client = Client::new(endpoint.clone())?;
-    let accepted = client.change(Method::POST, "/v1/invitations/accept", &answer);
+    let accepted = client.post("/v1/invitations/accept", &answer);
     let TokenCreated { secret, .. } = accepted.await?;
     Ok(Endpoint {
         token: secret,
@@ -147,7 +145,7 @@ async fn accept(link: &Link, user: Option<String>) -> Result<Endpoint, Failure> 
 /// Tries the token, then keeps it.
 async fn remember(printer: &Printer, endpoint: Endpoint) -> Outcome {
     let client = Client::new(endpoint.clone())?;
-    let whoami = match client.change(Method::POST, "/v1/login", &json!({})).await {
+    let whoami = match client.post("/v1/login", &json!({})).await {
         // A coordinator of an earlier version notes no logins.
         Err(Failure {
             exit: exit::NOT_FOUND,

@@ -4,7 +4,6 @@ use clap::Args;
 use cli_client::Client;
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
-use http::Method;
 use platform_proto::http::SessionCode;
 use serde_json::json;
 use std::process::{Command, Stdio};
@@ -22,9 +21,7 @@ pub struct Open {
 
 /// Opens it.
 pub async fn run(client: &Client, printer: &Printer, args: Open) -> Outcome {
-    let code: SessionCode = client
-        .change(Method::POST, "/v1/session/codes", &json!({}))
-        .await?;
+    let code: SessionCode = client.post("/v1/session/codes", &json!({})).await?;
     let page = args
         .run
         .map(|run| format!("&page=/runs/{run}"))

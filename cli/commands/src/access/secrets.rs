@@ -2,9 +2,8 @@
 
 use clap::Subcommand;
 use cli_client::{Client, escape};
-use cli_output::failure::{Failure, Outcome, exit, read_text};
+use cli_output::failure::{Failure, Outcome, read_text};
 use cli_output::{Printer, amounts, terminal};
-use http::Method;
 use platform_proto::http::{SecretList, SecretRequest, SecretView, Whoami};
 use std::path::{Path, PathBuf};
 
@@ -78,10 +77,9 @@ async fn path(client: &Client, tenant: Option<String>) -> Result<String, Failure
 
 async fn list(client: &Client, printer: &Printer, tenant: Option<String>) -> Outcome {
     let list: SecretList = client.get(&path(client, tenant).await?).await?;
-    printer.result(&list, |paint| {
+    printer.finish(&list, |paint| {
         cli_views::secrets(&list, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn set(
@@ -97,21 +95,19 @@ async fn set(
     };
     let path = format!("{}/{}", path(client, tenant).await?, escape(name));
     let request = SecretRequest { value };
-    let secret: SecretView = client.change(Method::PUT, &path, &request).await?;
-    printer.result(&secret, |_| {
+    let secret: SecretView = client.put(&path, &request).await?;
+    printer.finish(&secret, |_| {
         format!(
             "{} is kept for runs of {}: platform run --secret {}\n",
             secret.name, secret.tenant, secret.name
         )
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn remove(client: &Client, printer: &Printer, name: &str, tenant: Option<String>) -> Outcome {
     let path = format!("{}/{}", path(client, tenant).await?, escape(name));
     let secret: SecretView = client.delete(&path).await?;
-    printer.result(&secret, |_| {
+    printer.finish(&secret, |_| {
         format!("{} of {} is forgotten\n", secret.name, secret.tenant)
-    })?;
-    Ok(exit::DONE)
+    })
 }

@@ -4,7 +4,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, parse};
 use cli_output::failure::{Failure, Outcome, exit, read_text};
 use cli_output::{Printer, amounts, terminal};
-use http::Method;
 use platform_proto::http::{
     AccountLink, AccountList, AccountRevocation, AccountView, GroupMapping, PolicyView,
     SignOnChange, SignOnChanged, SignOnPolicy,
@@ -224,9 +223,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: SignOn) -> Outcome {
                 subject,
                 dry_run,
             };
-            let link: AccountLink = client
-                .change(Method::POST, "/v1/accounts/link", &link)
-                .await?;
+            let link: AccountLink = client.post("/v1/accounts/link", &link).await?;
             printer.result(&link, |_| {
                 format!("subject {:?} signs on as {}", link.subject, link.user)
             })?;
@@ -234,9 +231,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: SignOn) -> Outcome {
         SignOn::Revoke { user, dry_run } => {
             is_dry = dry_run;
             let request = AccountRevocation { user, dry_run };
-            let account: AccountView = client
-                .change(Method::POST, "/v1/accounts/revoke", &request)
-                .await?;
+            let account: AccountView = client.post("/v1/accounts/revoke", &request).await?;
             printer.result(&account, |paint| {
                 cli_views::accounts(std::slice::from_ref(&account), amounts::now_us(), paint)
             })?;
@@ -262,7 +257,7 @@ async fn change(client: &Client, printer: &Printer, set: Option<&Set>, care: &Ca
         request.client_secret = set.client_secret(printer)?;
     }
     let path = "/v1/policy/sign-on";
-    let mut changed: SignOnChanged = client.change(Method::PUT, path, &request).await?;
+    let mut changed: SignOnChanged = client.put(path, &request).await?;
     if !care.dry_run {
         let losing = changed.affected.iter().filter(|account| !account.active);
         let losing: Vec<&str> = losing.map(|account| account.user.as_str()).collect();
@@ -270,7 +265,7 @@ async fn change(client: &Client, printer: &Printer, set: Option<&Set>, care: &Ca
             printer.confirm(&format!("end the access of {}?", losing.join(", ")))?;
         }
         request.dry_run = false;
-        changed = client.change(Method::PUT, path, &request).await?;
+        changed = client.put(path, &request).await?;
     }
     printer.result(&changed, |paint| {
         let mut text = cli_views::sign_on(changed.sign_on.as_ref(), paint);

@@ -9,7 +9,6 @@ use cli_output::failure::Failure;
 use cli_output::tables::plain;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use http::Method;
 use platform_proto::http::{LoginBegun, LoginCompletion, LoginProgress, LoginRequest};
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -23,9 +22,7 @@ const SLOW_DOWN_BY: Duration = Duration::from_secs(5);
 
 async fn begin(client: &Client, port: Option<u16>) -> Result<LoginBegun, Failure> {
     let request = LoginRequest { port };
-    client
-        .change(Method::POST, "/v1/sign-on/logins", &request)
-        .await
+    client.post("/v1/sign-on/logins", &request).await
 }
 
 async fn complete(
@@ -35,9 +32,7 @@ async fn complete(
 ) -> Result<LoginProgress, Failure> {
     let ticket = begun.ticket.clone();
     let request = LoginCompletion { ticket, query };
-    client
-        .change(Method::POST, "/v1/sign-on/tokens", &request)
-        .await
+    client.post("/v1/sign-on/tokens", &request).await
 }
 
 fn too_late() -> Failure {

@@ -4,7 +4,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse};
 use cli_output::failure::{Outcome, exit};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{
     TokenCreated, TokenList, TokenRenewal, TokenRequest, TokenView, Whoami,
 };
@@ -77,10 +76,9 @@ pub async fn run(client: &Client, printer: &Printer, verb: Tokens) -> Outcome {
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: TokenList = client.get("/v1/tokens").await?;
-    printer.result(&list, |paint| {
+    printer.finish(&list, |paint| {
         cli_views::tokens(&list, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 fn validity(token: &TokenView) -> String {
@@ -106,7 +104,7 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
         role: args.role,
         ttl_ms: args.ttl_ms,
     };
-    let created: TokenCreated = client.change(Method::POST, "/v1/tokens", &request).await?;
+    let created: TokenCreated = client.post("/v1/tokens", &request).await?;
     let token = &created.token;
     printer.note(&format!(
         "{} for {} as {}; shown this once, keep it:",
@@ -119,13 +117,10 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
 
 async fn renew(client: &Client, printer: &Printer, id: &str, ttl_ms: Option<u64>) -> Outcome {
     let path = format!("/v1/tokens/{}/renew", escape(id));
-    let token: TokenView = client
-        .change(Method::POST, &path, &TokenRenewal { ttl_ms })
-        .await?;
-    printer.result(&token, |_| {
+    let token: TokenView = client.post(&path, &TokenRenewal { ttl_ms }).await?;
+    printer.finish(&token, |_| {
         format!("{} of {} is {}", token.id, token.user, validity(&token))
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn revoke(client: &Client, printer: &Printer, id: &str, dry_run: bool) -> Outcome {
@@ -134,7 +129,7 @@ async fn revoke(client: &Client, printer: &Printer, id: &str, dry_run: bool) -> 
         true => (client.get(&path).await?, "would be"),
         false => (client.delete(&path).await?, "is"),
     };
-    printer.result(&token, |_| {
+    printer.finish(&token, |_| {
         let mut lines = vec![format!("{} of {} {verb} revoked", token.id, token.user)];
         lines.extend(
             token
@@ -143,6 +138,5 @@ async fn revoke(client: &Client, printer: &Printer, id: &str, dry_run: bool) -> 
                 .map(|id| format!("{id} depends on it and {verb} revoked too")),
         );
         lines.join("\n")
-    })?;
-    Ok(exit::DONE)
+    })
 }

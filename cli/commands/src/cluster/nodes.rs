@@ -4,7 +4,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse};
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
-use http::Method;
 use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
 
 /// `platform nodes`.
@@ -160,14 +159,12 @@ pub async fn run(client: &Client, printer: &Printer, verb: Nodes) -> Outcome {
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: NodeList = client.get("/v1/nodes").await?;
-    printer.result(&list, |paint| cli_views::nodes(&list, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&list, |paint| cli_views::nodes(&list, paint))
 }
 
 async fn show(client: &Client, printer: &Printer, node: &str) -> Outcome {
     let view: NodeView = client.get(&format!("/v1/nodes/{}", escape(node))).await?;
-    printer.result(&view, |paint| cli_views::node(&view, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&view, |paint| cli_views::node(&view, paint))
 }
 
 async fn change(
@@ -178,11 +175,7 @@ async fn change(
     request: NodeRequest,
 ) -> Outcome {
     let change: NodeChange = client
-        .change(
-            Method::POST,
-            &format!("/v1/nodes/{}/{verb}", escape(node)),
-            &request,
-        )
+        .post(&format!("/v1/nodes/{}/{verb}", escape(node)), &request)
         .await?;
     printer.result(&change, |paint| cli_views::node_change(&change, paint))?;
     if request.dry_run {
@@ -203,8 +196,7 @@ async fn change_with_care(
     if !yes && !request.dry_run {
         let path = format!("/v1/nodes/{}/{verb}", escape(node));
         let preview: NodeChange = client
-            .change(
-                Method::POST,
+            .post(
                 &path,
                 &NodeRequest {
                     dry_run: true,

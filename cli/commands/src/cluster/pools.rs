@@ -3,8 +3,7 @@
 use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse};
 use cli_output::Printer;
-use cli_output::failure::{Failure, Outcome, exit};
-use http::Method;
+use cli_output::failure::{Failure, Outcome};
 use platform_proto::http::{PoolList, PoolRequest, PoolView};
 
 /// `platform pools`.
@@ -75,17 +74,15 @@ pub async fn run(client: &Client, printer: &Printer, verb: Pools) -> Outcome {
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: PoolList = client.get("/v1/pools").await?;
-    printer.result(&list, |paint| cli_views::pools(&list.pools, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&list, |paint| cli_views::pools(&list.pools, paint))
 }
 
 async fn show(client: &Client, printer: &Printer, pool: &str) -> Outcome {
     let list: PoolList = client.get("/v1/pools").await?;
     let found = find(&list, pool)?;
-    printer.result(found, |paint| {
+    printer.finish(found, |paint| {
         cli_views::pools(std::slice::from_ref(found), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 /// The pool of this name, or a refusal that says which there are.
@@ -114,14 +111,9 @@ async fn put(
         must_exist: Some(must_exist),
     };
     let view: PoolView = client
-        .change(
-            Method::PUT,
-            &format!("/v1/pools/{}", escape(pool)),
-            &request,
-        )
+        .put(&format!("/v1/pools/{}", escape(pool)), &request)
         .await?;
-    printer.result(&view, |paint| {
+    printer.finish(&view, |paint| {
         cli_views::pools(std::slice::from_ref(&view), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }

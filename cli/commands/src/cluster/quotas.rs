@@ -5,7 +5,6 @@ use clap::Subcommand;
 use cli_client::{Client, parse};
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
-use http::Method;
 use platform_proto::http::{PoolList, QuotaList, QuotaRequest, QuotaView, TenantList};
 
 /// `platform quotas`.
@@ -124,12 +123,11 @@ async fn show(
             pools::find(&known, pool)?;
         }
     }
-    printer.result(&list, |paint| cli_views::quotas(&list.quotas, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&list, |paint| cli_views::quotas(&list.quotas, paint))
 }
 
 async fn set(client: &Client, printer: &Printer, request: QuotaRequest) -> Outcome {
-    let quota: QuotaView = client.change(Method::PUT, "/v1/quotas", &request).await?;
+    let quota: QuotaView = client.put("/v1/quotas", &request).await?;
     printer.result(&quota, |paint| {
         cli_views::quotas(std::slice::from_ref(&quota), paint)
     })?;

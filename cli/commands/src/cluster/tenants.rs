@@ -5,7 +5,6 @@ use cli_client::{Client, escape};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use coordinator_admission::quotas::Exception;
-use http::Method;
 use platform_proto::http::{ExceptionRequest, TenantChange, TenantList, TenantRequest, TenantView};
 
 /// `platform tenants`.
@@ -132,17 +131,15 @@ pub async fn run(client: &Client, printer: &Printer, verb: Tenants) -> Outcome {
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: TenantList = client.get("/v1/tenants").await?;
-    printer.result(&list, |paint| {
+    printer.finish(&list, |paint| {
         cli_views::tenants(&list, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn show(client: &Client, printer: &Printer, tenant: &str) -> Outcome {
     let list: TenantList = client.get("/v1/tenants").await?;
     let found = find(&list, tenant)?;
-    printer.result(found, |paint| cli_views::tenant(found, paint))?;
-    Ok(exit::DONE)
+    printer.finish(found, |paint| cli_views::tenant(found, paint))
 }
 
 /// The tenant of that name, or the names there are.
@@ -163,14 +160,13 @@ pub fn find<'a>(list: &'a TenantList, tenant: &str) -> Result<&'a TenantView, Fa
 }
 
 async fn create(client: &Client, printer: &Printer, request: TenantRequest) -> Outcome {
-    let view: TenantView = client.change(Method::POST, "/v1/tenants", &request).await?;
-    printer.result(&view, |paint| cli_views::tenant(&view, paint))?;
-    Ok(exit::DONE)
+    let view: TenantView = client.post("/v1/tenants", &request).await?;
+    printer.finish(&view, |paint| cli_views::tenant(&view, paint))
 }
 
 async fn set(client: &Client, printer: &Printer, tenant: &str, change: TenantChange) -> Outcome {
     let path = format!("/v1/tenants/{tenant}");
-    let view: TenantView = client.change(Method::PUT, &path, &change).await?;
+    let view: TenantView = client.put(&path, &change).await?;
     printer.result(&view, |paint| cli_views::tenant(&view, paint))?;
     if change.dry_run {
         printer.note("nothing was changed");
@@ -194,10 +190,9 @@ async fn except(
     let view: TenantView = match reason {
         Some(reason) => {
             let request = ExceptionRequest { reason };
-            client.change(Method::PUT, &path, &request).await?
+            client.put(&path, &request).await?
         }
         None => client.delete(&path).await?,
     };
-    printer.result(&view, |paint| cli_views::tenant(&view, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&view, |paint| cli_views::tenant(&view, paint))
 }

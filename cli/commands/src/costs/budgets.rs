@@ -4,7 +4,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse, time_zone};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetTag, BudgetView};
 
 /// A new budget warns from this percentage of its amount on: late enough to be news, early enough to act on.
@@ -87,18 +86,16 @@ pub async fn run(client: &Client, printer: &Printer, verb: Budgets) -> Outcome {
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: BudgetList = client.get("/v1/budgets").await?;
     let zone = time_zone::of_platform(client).await?;
-    printer.result(&list, |paint| {
+    printer.finish(&list, |paint| {
         cli_views::budgets(&list.budgets, &zone, paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
     let list: BudgetList = client.get("/v1/budgets").await?;
     let budget = find(&list, name).ok_or_else(|| absent(&list, name))?;
     let zone = time_zone::of_platform(client).await?;
-    printer.result(budget, |_| cli_views::budget(budget, &zone))?;
-    Ok(exit::DONE)
+    printer.finish(budget, |_| cli_views::budget(budget, &zone))
 }
 
 async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
@@ -117,7 +114,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     let request = changed(find(&list, &name), args)?;
     let path = format!("/v1/budgets/{}", escape(&name));
     let zone = time_zone::of_platform(client).await?;
-    let budget: BudgetView = client.change(Method::PUT, &path, &request).await?;
+    let budget: BudgetView = client.put(&path, &request).await?;
     printer.result(&budget, |_| cli_views::budget(&budget, &zone))?;
     if dry_run {
         printer.note("nothing was changed");
@@ -133,14 +130,13 @@ async fn remove(client: &Client, printer: &Printer, name: &str, dry_run: bool) -
     }
     let path = format!("/v1/budgets/{}", escape(name));
     let budget: BudgetView = client.delete(&path).await?;
-    printer.result(&budget, |_| {
+    printer.finish(&budget, |_| {
         format!(
             "removed {}: {} were spent\n",
             name,
             amounts::money(budget.spent_micro, &budget.currency)
         )
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 fn find<'a>(list: &'a BudgetList, name: &str) -> Option<&'a BudgetView> {

@@ -80,9 +80,7 @@ async fn upload_held(
     all_sent(client, printer, of_platform(client, run).await?).await?;
     let mut announced = None;
     loop {
-        let held: HeldOutputs = client
-            .change(http::Method::POST, &format!("/v1/runs/{run}/outputs"), &())
-            .await?;
+        let held: HeldOutputs = client.post(&format!("/v1/runs/{run}/outputs"), &()).await?;
         let Some(report) = held.uploading.first() else {
             return Ok(held.unavailable.first().map(|report| {
                 let why = report.error.as_deref().unwrap_or_default();
@@ -227,10 +225,7 @@ async fn download(
             .collect()
     })?;
     let size: u64 = wanted.iter().map(|file| file.size_bytes).sum();
-    let files = match wanted.len() {
-        1 => "1 file".to_owned(),
-        count => format!("{count} files"),
-    };
+    let files = amounts::count(wanted.len() as u64, "file", "files");
     printer.note(&format!("{files}, {}", amounts::bytes(size)));
     if let Some(known) = known {
         if known.ended_us.is_none() {

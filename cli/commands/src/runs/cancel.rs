@@ -4,7 +4,6 @@ use clap::Args;
 use cli_client::{Client, is_array, parse, run_path};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{ArrayView, CancelRequest, RunList, RunView};
 use serde::Serialize;
 
@@ -74,9 +73,9 @@ pub async fn run(client: &Client, printer: &Printer, args: Cancel) -> Outcome {
 async fn stop(client: &Client, run: &str, request: &CancelRequest) -> Result<Stopped, Failure> {
     let path = format!("{}/cancel", run_path(run));
     Ok(if is_array(run) {
-        Stopped::Array(client.change(Method::POST, &path, request).await?)
+        Stopped::Array(client.post(&path, request).await?)
     } else {
-        Stopped::Run(client.change(Method::POST, &path, request).await?)
+        Stopped::Run(client.post(&path, request).await?)
     })
 }
 
@@ -98,12 +97,11 @@ async fn preview(client: &Client, printer: &Printer, runs: &[String]) -> Outcome
     list.runs.retain(|run| run.ended_us.is_none());
     list.arrays.retain(|array| array.ended_us.is_none());
     let nothing = list.runs.is_empty() && list.arrays.is_empty();
-    printer.result(&list, |paint| match nothing {
+    printer.finish(&list, |paint| match nothing {
         true => "none of them runs\n".to_owned(),
         false => format!(
             "would be stopped\n{}",
             cli_views::runs(&list, amounts::now_us(), paint)
         ),
-    })?;
-    Ok(exit::DONE)
+    })
 }

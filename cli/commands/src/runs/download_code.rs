@@ -6,7 +6,7 @@ use cap_std::fs::Dir;
 use clap::Args;
 use cli_client::{Client, parse};
 use cli_output::Printer;
-use cli_output::failure::{Failure, Outcome, exit, on_path};
+use cli_output::failure::{Failure, Outcome, on_path};
 use platform_proto::http::{ArtifactView, RunView};
 use std::fs;
 use std::path::PathBuf;
@@ -65,6 +65,5 @@ pub async fn run(
     .map_err(|error| Failure::error(error.to_string()))?;
     let shown = folder.display().to_string();
     let result = serde_json::json!({"run": run, "folder": shown, "sha256": archive.sha256, "git": view.spec.launch.git});
-    printer.result(&result, |_| shown.clone())?;
-    Ok(exit::DONE)
+    printer.finish(&result, |_| shown.clone())
 }

@@ -4,7 +4,6 @@ use clap::Args;
 use cli_client::{Client, parse, run_path};
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
-use http::Method;
 use platform_proto::http::{JustifyRequest, RunView};
 
 /// `platform runs justify`.
@@ -32,7 +31,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Justify) -> Outcome {
         dry_run: args.dry_run,
     };
     let path = format!("{}/justify", run_path(&args.run));
-    let view: RunView = client.change(Method::POST, &path, &request).await?;
+    let view: RunView = client.post(&path, &request).await?;
     printer.result(&view, |_| cli_views::justified(&view))?;
     if args.dry_run {
         printer.note("nothing was changed");

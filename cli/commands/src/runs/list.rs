@@ -45,13 +45,12 @@ pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Out
                 .map(|run| with_records(client, printer, run)),
         )
         .await?;
-        printer.result(&compared, |paint| {
+        return printer.finish(&compared, |paint| {
             let columns = compared
                 .iter()
                 .map(|known| (known.run.clone(), known.tracked.clone()));
             cli_views::comparison(&columns.collect::<Vec<_>>(), amounts::now_us(), paint)
-        })?;
-        return Ok(exit::DONE);
+        });
     }
     let mut found: Vec<TrackedRun> = Vec::new();
     for array in &arrays {
@@ -62,10 +61,9 @@ pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Out
         .map(|run| with_records(client, printer, run));
     let singles = futures::future::try_join_all(singles).await?;
     found.extend(singles.into_iter().filter_map(|known| known.tracked));
-    printer.result(&found, |paint| {
+    printer.finish(&found, |paint| {
         cli_views::found(&found, &[], amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 /// Every tracked run of an array, newest first. An array can be larger than a page.

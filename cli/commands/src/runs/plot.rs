@@ -90,7 +90,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
             });
         }
     }
-    printer.result(&drawn, |paint| {
+    printer.finish(&drawn, |paint| {
         let is_one = args.runs.0.len() == 1;
         let start_us = |run: &str| {
             let of_run = drawn.iter().filter(|one| one.run == run);
@@ -128,8 +128,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
             (false, true) => "step; values are powers of 10",
         };
         plot(&curves.collect::<Vec<_>>(), across, paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn metrics_of(client: &Client, run: &str) -> Result<Vec<String>, Failure> {

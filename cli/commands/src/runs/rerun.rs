@@ -9,7 +9,6 @@ use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use cli_project::launcher;
 use cli_views::plan as plan_output;
-use http::Method;
 use platform_proto::http::{RunSpec, RunView, SubmitRequest, SubmitResponse, TrackedRun};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -82,7 +81,7 @@ pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: R
         sweep: None,
         outlook: dry_run,
     };
-    let mut plan: SubmitResponse = client.change(Method::POST, "/v1/runs", &request).await?;
+    let mut plan: SubmitResponse = client.post("/v1/runs", &request).await?;
     plan.warnings.extend(warning);
     if dry_run {
         printer.result(&plan, |paint| {
@@ -93,7 +92,7 @@ pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: R
     }
     printer.note(&plan_output::plan(&plan, None, printer.err));
     request.dry_run = false;
-    let submitted = client.change(Method::POST, "/v1/runs", &request).await?;
+    let submitted = client.post("/v1/runs", &request).await?;
     match detach {
         true => submit::leave(printer, &submitted),
         false => submit::watch(client, printer, submitted, None).await,

@@ -4,7 +4,6 @@ use clap::Args;
 use cli_client::{Client, escape, parse};
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
-use http::Method;
 use platform_proto::http::{VisibilityChanged, VisibilityRequest};
 
 /// The runs to change.
@@ -25,9 +24,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Selection, private: b
     let mut runs = Vec::new();
     for run in &args.runs {
         let path = format!("/v1/tracking/{}/visibility", escape(run));
-        let changed: VisibilityChanged = client
-            .change(Method::PUT, &path, &VisibilityRequest { private })
-            .await?;
+        let changed: VisibilityChanged = client.put(&path, &VisibilityRequest { private }).await?;
         for run in changed.runs {
             printer.note(&format!("{run} is {state}"));
             runs.push(run);

@@ -47,25 +47,22 @@ pub(crate) async fn known(client: &Client, run: &str) -> Result<Known, Failure> 
 pub(crate) async fn show(client: &Client, printer: &Printer, run: &str) -> Outcome {
     if is_array(run) {
         let array: ArrayView = client.get(&run_path(run)).await?;
-        printer.result(&array, |paint| cli_views::array(&array, paint))?;
-        return Ok(exit::DONE);
+        return printer.finish(&array, |paint| cli_views::array(&array, paint));
     }
     let known = known(client, run).await?;
-    printer.result(&known, |paint| {
+    printer.finish(&known, |paint| {
         cli_views::run(
             known.run.as_ref(),
             known.tracked.as_ref(),
             amounts::now_us(),
             paint,
         )
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 pub(crate) async fn explain(client: &Client, printer: &Printer, run: &str) -> Outcome {
     let explanation: Explanation = client.get(&format!("/v1/runs/{run}/explain")).await?;
-    printer.result(&explanation, |paint| {
+    printer.finish(&explanation, |paint| {
         cli_views::explanation(&explanation, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }

@@ -1,11 +1,10 @@
 //! `platform approvals`: a second person agrees to a release, or refuses it.
 
-use super::settings;
+use super::{release, settings};
 use clap::Subcommand;
 use cli_client::{Client, escape};
-use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::failure::{Failure, Outcome};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{ApprovalList, ApprovalView, ConsentRequest, DeploymentView};
 
 /// `platform approvals`.
@@ -53,10 +52,9 @@ pub async fn run(client: &Client, printer: &Printer, verb: Approvals) -> Outcome
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: ApprovalList = client.get("/v1/approvals").await?;
-    printer.result(&list, |paint| {
+    printer.finish(&list, |paint| {
         cli_views::approvals(&list, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn find(client: &Client, name: &str, version: u64) -> Result<ApprovalView, Failure> {
@@ -73,17 +71,14 @@ async fn find(client: &Client, name: &str, version: u64) -> Result<ApprovalView,
 
 async fn show(client: &Client, printer: &Printer, (name, version): (String, u64)) -> Outcome {
     let approval = find(client, &name, version).await?;
-    let deployment: DeploymentView = client
-        .get(&format!("/v1/deployments/{}", escape(&name)))
-        .await?;
+    let deployment: DeploymentView = client.get(&release::path(&name)).await?;
     let release = deployment
         .releases
         .iter()
         .find(|release| release.version == version);
-    printer.result(&approval, |_| {
+    printer.finish(&approval, |_| {
         cli_views::approval(&approval, release, amounts::now_us())
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn say(
@@ -100,9 +95,8 @@ async fn say(
         agrees,
         reason,
     };
-    let deployment: DeploymentView = client.change(Method::POST, &path, &request).await?;
-    printer.result(&deployment, |paint| {
+    let deployment: DeploymentView = client.post(&path, &request).await?;
+    printer.finish(&deployment, |paint| {
         cli_views::deployment(&deployment, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }

@@ -10,7 +10,6 @@ use cli_client::{Client, parse};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use cli_project::templates;
-use http::Method;
 use indicatif::ProgressBar;
 use platform_proto::http::{
     DeploymentRequest, DeploymentView, MetricLatest, ModelView, ReleaseView, TrackedRun,
@@ -125,9 +124,7 @@ pub async fn deploy(
     if !dry_run && let Some(warnings) = warnings(client, &request).await {
         printer.note(&format!("warning: {warnings}"));
     }
-    let deployment: DeploymentView = client
-        .change(Method::POST, "/v1/deployments", &request)
-        .await?;
+    let deployment: DeploymentView = client.post("/v1/deployments", &request).await?;
     if dry_run || detach {
         printer.result(&deployment, |paint| {
             cli_views::deployment(&deployment, amounts::now_us(), paint)
@@ -164,7 +161,7 @@ async fn warnings(client: &Client, request: &DeploymentRequest) -> Option<String
         dry_run: true,
         ..request.clone()
     };
-    let planned = client.change(Method::POST, "/v1/deployments", &request);
+    let planned = client.post("/v1/deployments", &request);
     let planned: DeploymentView = planned.await.ok()?;
     planned.releases.into_iter().next()?.detail
 }

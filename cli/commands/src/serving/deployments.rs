@@ -7,7 +7,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, time_zone};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{
     DeploymentChange, DeploymentList, DeploymentRequest, DeploymentView, FromBooks, TrafficHistory,
 };
@@ -226,24 +225,21 @@ pub async fn run(client: &Client, printer: &Printer, verb: Deployments) -> Outco
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: DeploymentList = client.get("/v1/deployments").await?;
-    printer.result(&list, |paint| cli_views::deployments(&list, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&list, |paint| cli_views::deployments(&list, paint))
 }
 
 async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
     let deployment: DeploymentView = client.get(&path(name)).await?;
-    printer.result(&deployment, |paint| {
+    printer.finish(&deployment, |paint| {
         cli_views::deployment(&deployment, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn history(client: &Client, printer: &Printer, name: &str) -> Outcome {
     let deployment: DeploymentView = client.get(&path(name)).await?;
-    printer.result(&deployment, |paint| {
+    printer.finish(&deployment, |paint| {
         cli_views::release_history(&deployment, paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn traffic(
@@ -305,7 +301,7 @@ async fn change(
 ) -> Outcome {
     let dry_run = change.dry_run;
     let to = format!("{}/{verb}", path(name));
-    let deployment: DeploymentView = client.change(Method::POST, &to, &change).await?;
+    let deployment: DeploymentView = client.post(&to, &change).await?;
     printer.result(&deployment, |paint| {
         cli_views::deployment(&deployment, amounts::now_us(), paint)
     })?;

@@ -58,8 +58,7 @@ pub async fn show(
         })?;
         printer.note(&format!("written to {}", page.display()));
     }
-    printer.result(&drift, |paint| cli_views::drift(&drift, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&drift, |paint| cli_views::drift(&drift, paint))
 }
 
 /// Of each column the largest index that a replica found, with the test of the same moment.

@@ -1,8 +1,9 @@
 //! `platform predict`: asks a served model, as a program would. `platform label` tells it the true answers.
 
+use super::release;
 use clap::Args;
 use cli_client::config::Endpoint;
-use cli_client::{Client, Global, escape};
+use cli_client::{Client, Global, with_query};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit, not_text, read_text};
 use platform_proto::http::DeploymentView;
@@ -99,22 +100,17 @@ enum Body {
     Csv(String),
 }
 
+type Query = Vec<(&'static str, Option<String>)>;
+
 impl Body {
-    /// The query string that selects CSV columns.
-    fn query(&self, inputs: &[String], label: Option<&str>) -> Result<String, Failure> {
-        let inputs = inputs
-            .iter()
-            .map(|name| format!("input_column={}", escape(name)));
-        let label = label.map(|name| format!("label_column={}", escape(name)));
-        let pairs: Vec<String> = inputs.chain(label).collect();
-        match self {
-            _ if pairs.is_empty() => Ok(String::new()),
-            Self::Csv(_) => Ok(format!("?{}", pairs.join("&"))),
-            Self::Json(_) => Err(
-                Failure::usage("a column is named, but the rows are not CSV")
-                    .hint("give @FILE.csv, or leave out the option"),
-            ),
+    /// The query parameters that select CSV columns.
+    fn columns(&self, inputs: Vec<String>, label: Option<String>) -> Result<Query, Failure> {
+        if matches!(self, Self::Json(_)) && (!inputs.is_empty() || label.is_some()) {
+            let failure = Failure::usage("a column is named, but the rows are not CSV");
+            return Err(failure.hint("give @FILE.csv, or leave out the option"));
         }
+        let inputs = inputs.into_iter().map(|name| ("input_column", Some(name)));
+        Ok(inputs.chain([("label_column", label)]).collect())
     }
 }
 
@@ -124,19 +120,18 @@ pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outco
         Some(rows) => ("", read(rows)?),
         None => ("/example", Body::Json(String::new())),
     };
-    let route = format!("{route}{}", body.query(&args.input_column, None)?);
+    let route = with_query(route, &body.columns(args.input_column, None)?);
     ask(global, printer, &args.name, args.version, &route, body).await
 }
 
 /// Sends labelled rows, and prints the accuracy on them.
 pub async fn label(global: &Global, printer: &Printer, args: Label) -> Outcome {
     let body = read(args.rows)?;
-    let mut query = body.query(&args.input_column, args.label_column.as_deref())?;
-    for class in &args.new_class {
-        let separator = if query.is_empty() { '?' } else { '&' };
-        query = format!("{query}{separator}new_class={}", escape(class));
+    let mut query = body.columns(args.input_column, args.label_column)?;
+    for class in args.new_class {
+        query.push(("new_class", Some(class)));
     }
-    let route = format!("/labels{query}");
+    let route = with_query("/labels", &query);
     ask(global, printer, &args.name, args.version, &route, body).await
 }
 
@@ -150,9 +145,7 @@ async fn ask(
 ) -> Outcome {
     let endpoint = global.endpoint()?;
     let client = Client::new(endpoint.clone())?;
-    let deployment: DeploymentView = client
-        .get(&format!("/v1/deployments/{}", escape(name)))
-        .await?;
+    let deployment: DeploymentView = client.get(&release::path(name)).await?;
     let url = match version {
         None => deployment.url.clone(),
         Some(version) => deployment
@@ -305,9 +298,11 @@ mod tests {
         );
         let table = read(Rows::File(file.path().to_owned())).unwrap();
         assert_eq!(table, Body::Csv("a,b\n1,2\n".to_owned()));
-        let query = table.query(&["a".to_owned()], Some("b&c")).unwrap();
+        let columns = table.columns(vec!["a".into()], Some("b&c".into()));
+        let query = with_query("", &columns.unwrap());
         assert_eq!(query, "?input_column=a&label_column=b%26c");
-        assert!(read("[1]".into()).unwrap().query(&[], Some("b")).is_err());
+        let json = read("[1]".into()).unwrap();
+        assert!(json.columns(Vec::new(), Some("b".into())).is_err());
         assert!(read("rows.csv".into()).is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use cli_client::Client;
 use cli_output::Printer;
-use cli_output::failure::{Outcome, exit};
+use cli_output::failure::Outcome;
 use cli_output::tables::plain;
 use platform_proto::http::AlertList;
 
@@ -12,8 +12,7 @@ const MOST_MENTIONED: usize = 3;
 /// Lists the alerts.
 pub async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: AlertList = client.get("/v1/alerts").await?;
-    printer.result(&list, |paint| cli_views::alerts(&list.alerts, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&list, |paint| cli_views::alerts(&list.alerts, paint))
 }
 
 /// Tells of alerts where people look anyway. A coordinator of an earlier release has none.

@@ -2,9 +2,8 @@
 
 use clap::Args;
 use cli_client::{Client, escape};
-use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::failure::{Failure, Outcome};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{BuddyList, BuddyRequest};
 
 const EXAMPLES: &str = "\
@@ -47,12 +46,8 @@ pub async fn run(client: &Client, printer: &Printer, args: Buddy) -> Outcome {
         )
     };
     let asked: Result<BuddyList, Failure> = match args.set.clone() {
-        Some(buddy) => {
-            client
-                .change(Method::PUT, &path("buddies"), &BuddyRequest { buddy })
-                .await
-        }
-        None if args.volunteer => client.change(Method::PUT, &path("volunteers"), &()).await,
+        Some(buddy) => client.put(&path("buddies"), &BuddyRequest { buddy }).await,
+        None if args.volunteer => client.put(&path("volunteers"), &()).await,
         None if args.withdraw => client.delete(&path("volunteers")).await,
         None => client.get("/v1/buddies").await,
     };
@@ -67,8 +62,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Buddy) -> Outcome {
         list.volunteers.retain(|name| name == user);
         list.waiting.retain(|name| name == user);
     }
-    printer.result(&list, |paint| {
+    printer.finish(&list, |paint| {
         cli_views::buddies(&list, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }

@@ -5,7 +5,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, parse};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
-use http::Method;
 use platform_proto::http::{
     CalendarEntry, CalendarKind, CalendarList, CalendarNotice, CalendarView, NoticePlace,
     NoticeRequest, Repeat,
@@ -115,9 +114,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Calendar) -> Outcome 
             printer.result(&list, |paint| cli_views::calendar(&list.events, paint))?;
         }
         Calendar::Add(add) => {
-            let event: CalendarView = client
-                .change(Method::POST, "/v1/calendar", &add.entry()?)
-                .await?;
+            let event: CalendarView = client.post("/v1/calendar", &add.entry()?).await?;
             printer.result(&event, |paint| {
                 cli_views::calendar(std::slice::from_ref(&event), paint)
             })?;
@@ -163,7 +160,7 @@ pub async fn announce(client: &Client, printer: &Printer) {
             place: NoticePlace::Terminal,
         },
     );
-    let asking = client.change::<CalendarNotice>(Method::POST, "/v1/calendar/notice", &request);
+    let asking = client.post::<CalendarNotice>("/v1/calendar/notice", &request);
     if let Ok(Ok(CalendarNotice { event: Some(event) })) =
         tokio::time::timeout(NOTICE_WITHIN, asking).await
     {

@@ -5,7 +5,6 @@ use cli_client::{Client, parse, time_zone, with_query};
 use cli_output::failure::{Outcome, exit};
 use cli_output::{Printer, amounts};
 use coordinator_reports::friction::FrictionReport;
-use http::Method;
 use platform_proto::http::{FrictionCounting, FromBooks};
 
 const EXAMPLES: &str = "\
@@ -47,14 +46,11 @@ pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome 
         let asked = FrictionCounting {
             on: switch == Switch::On,
         };
-        let counting: FrictionCounting = client
-            .change(Method::PUT, "/v1/friction/counting", &asked)
-            .await?;
-        printer.result(&counting, |_| match counting.on {
+        let counting: FrictionCounting = client.put("/v1/friction/counting", &asked).await?;
+        return printer.finish(&counting, |_| match counting.on {
             true => "friction is counted".to_owned(),
             false => "friction is not counted; stored events stay until they expire".to_owned(),
-        })?;
-        return Ok(exit::DONE);
+        });
     }
     let mut query = Vec::new();
     for (name, text) in [("since_us", &args.since), ("until_us", &args.until)] {

@@ -2,10 +2,9 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use cli_client::{Client, escape, with_query};
-use cli_output::failure::{Failure, Outcome, exit, read_text};
+use cli_output::failure::{Failure, Outcome, read_text};
 use cli_output::tables::plain;
 use cli_output::{Printer, amounts, terminal};
-use http::Method;
 use platform_proto::http::{
     ChannelList, ChannelRequest, ChannelTest, ChannelView, MailServerRequest, NetworkRequest,
     NotificationSettings,
@@ -171,8 +170,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Notifications) -> Out
         Notifications::Allow { network } => allow(client, network, true).await?,
         Notifications::Disallow { network } => allow(client, network, false).await?,
     };
-    printer.result(&settings, |_| cli_views::notification_settings(&settings))?;
-    Ok(exit::DONE)
+    printer.finish(&settings, |_| cli_views::notification_settings(&settings))
 }
 
 async fn add(client: &Client, printer: &Printer, args: Add) -> Outcome {
@@ -196,33 +194,29 @@ async fn add(client: &Client, printer: &Printer, args: Add) -> Outcome {
         replace: args.replace,
     };
     let path = args.channel.path("");
-    let channel: ChannelView = client.change(Method::PUT, &path, &request).await?;
+    let channel: ChannelView = client.put(&path, &request).await?;
     let flag = match &args.channel.owner {
         Some(_) => format!(" --owner {}", channel.owner),
         None if args.channel.team => " --team".to_owned(),
         None => String::new(),
     };
-    printer.result(&channel, |_| {
+    printer.finish(&channel, |_| {
         let (name, topics, to) = (&channel.name, channel.topics.join(", "), plain(&channel.to));
         format!(
             "{name} sends {topics} to {to}\ntry it with: platform notifications test {name}{flag}\n"
         )
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn list(client: &Client, printer: &Printer, all: bool) -> Outcome {
     let list: ChannelList = client.get(&format!("{CHANNELS}?all={all}")).await?;
-    printer.result(&list, |paint| {
+    printer.finish(&list, |paint| {
         cli_views::channels(&list.channels, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn test(client: &Client, printer: &Printer, channel: &Named) -> Outcome {
-    let tested: ChannelTest = client
-        .change(Method::POST, &channel.path("/test"), &())
-        .await?;
+    let tested: ChannelTest = client.post(&channel.path("/test"), &()).await?;
     if let Some(error) = &tested.error {
         let mut failure = Failure::error(format!(
             "the test message was not delivered: {}",
@@ -231,10 +225,9 @@ async fn test(client: &Client, printer: &Printer, channel: &Named) -> Outcome {
         failure.body.hint = tested.hint;
         return Err(failure);
     }
-    printer.result(&tested, |_| {
+    printer.finish(&tested, |_| {
         format!("{} has accepted the test message\n", channel.name)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn remove(client: &Client, printer: &Printer, channel: &Named, dry_run: bool) -> Outcome {
@@ -242,13 +235,12 @@ async fn remove(client: &Client, printer: &Printer, channel: &Named, dry_run: bo
         true => (client.get(&channel.path("")).await?, "would be"),
         false => (client.delete(&channel.path("")).await?, "was"),
     };
-    printer.result(&removed, |_| {
+    printer.finish(&removed, |_| {
         format!(
             "channel {} of {} {verb} removed; undelivered notifications: {}\n",
             removed.name, removed.owner, removed.waiting
         )
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn set_mail_server(
@@ -268,7 +260,7 @@ async fn set_mail_server(
         password: args.user.as_ref().map(ask).transpose()?,
         user: args.user,
     };
-    client.change(Method::PUT, MAIL_SERVER, &request).await
+    client.put(MAIL_SERVER, &request).await
 }
 
 async fn allow(
@@ -277,7 +269,5 @@ async fn allow(
     allowed: bool,
 ) -> Result<NotificationSettings, Failure> {
     let request = NetworkRequest { network, allowed };
-    client
-        .change(Method::POST, "/v1/notifications/networks", &request)
-        .await
+    client.post("/v1/notifications/networks", &request).await
 }

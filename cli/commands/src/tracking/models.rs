@@ -74,16 +74,14 @@ async fn list(client: &Client, printer: &Printer) -> Outcome {
 
 async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
     let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;
-    printer.result(&model, |paint| {
+    printer.finish(&model, |paint| {
         cli_views::model(&model, amounts::now_us(), paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn lineage(client: &Client, printer: &Printer, name: &str, version: Option<u64>) -> Outcome {
     let path = format!("/v1/models/{}/lineage", escape(name));
     let query = [("version", version.map(|version| version.to_string()))];
     let lineage: Lineage = client.get(&with_query(&path, &query)).await?;
-    printer.result(&lineage, |paint| cli_views::lineage(&lineage, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&lineage, |paint| cli_views::lineage(&lineage, paint))
 }

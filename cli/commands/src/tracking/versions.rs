@@ -4,7 +4,7 @@ use crate::runs;
 use clap::Args;
 use cli_client::{Client, escape};
 use cli_output::Printer;
-use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::failure::{Failure, Outcome};
 use cli_views::registry::{self, Differences};
 use platform_proto::http::{ArtifactView, ModelVersionView, ModelView};
 use serde_json::Value;
@@ -62,10 +62,9 @@ async fn versions(client: &Client, two: &Two) -> Result<[ModelVersionView; 2], F
 pub async fn diff(client: &Client, printer: &Printer, two: Two) -> Outcome {
     let versions = versions(client, &two).await?;
     let differences = differences(&versions);
-    printer.result(&differences, |paint| {
+    printer.finish(&differences, |paint| {
         registry::differences(&differences, paint)
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 /// `platform models compare`.

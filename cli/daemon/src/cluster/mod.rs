@@ -12,7 +12,6 @@ use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::tables::{pairs, ranked_table};
 use cli_output::{Paint, Printer, amounts};
 use coordinator::backup;
-use http::Method;
 use platform_proto::http::{ClusterView, JoinTokenCreated, JoinTokenRequest, LeaderRequest};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -286,9 +285,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
 /// Prints the token alone on standard output, so that a script can capture it.
 async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) -> Outcome {
     let role = request.role.clone();
-    let created: JoinTokenCreated = client
-        .change(Method::POST, "/v1/cluster/tokens", &request)
-        .await?;
+    let created: JoinTokenCreated = client.post("/v1/cluster/tokens", &request).await?;
     let at = created.addresses.first().cloned().unwrap_or_default();
     let next = match request.node {
         Some(_) => format!("sudo platform agent install --url https://{at} --join-file -"),
@@ -298,19 +295,15 @@ async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) ->
     printer.note(&format!(
         "lets one {role} join, once, within {minutes} minutes; there, it asks for the token: {next}"
     ));
-    printer.result(&created, |_| created.token.clone())?;
-    Ok(exit::DONE)
+    printer.finish(&created, |_| created.token.clone())
 }
 
 async fn transfer_leader(client: &Client, printer: &Printer, id: u64) -> Outcome {
     let request = LeaderRequest { coordinator: id };
-    let view: ClusterView = client
-        .change(Method::POST, "/v1/cluster/leader", &request)
-        .await?;
-    printer.result(&view, |_| {
+    let view: ClusterView = client.post("/v1/cluster/leader", &request).await?;
+    printer.finish(&view, |_| {
         format!("coordinator {id} is asked to lead; see: platform cluster status")
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool) -> Outcome {
@@ -328,10 +321,9 @@ async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool)
     }
     let path = format!("/v1/cluster/coordinators/{id}?dry_run=true&force={force}");
     let view: ClusterView = client.delete(&path).await?;
-    printer.result(&view, |_| {
+    printer.finish(&view, |_| {
         format!("coordinator {id} can be removed; nothing was changed")
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn remove(client: &Client, printer: &Printer, id: u64, force: bool, yes: bool) -> Outcome {
@@ -343,8 +335,7 @@ async fn remove(client: &Client, printer: &Printer, id: u64, force: bool, yes: b
     let view: ClusterView = client
         .delete(&format!("/v1/cluster/coordinators/{id}?force={force}"))
         .await?;
-    printer.result(&view, |paint| status_text(&view, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&view, |paint| status_text(&view, paint))
 }
 
 async fn revoke(client: &Client, printer: &Printer, node: &str, yes: bool) -> Outcome {
@@ -356,10 +347,9 @@ async fn revoke(client: &Client, printer: &Printer, node: &str, yes: bool) -> Ou
     let view: ClusterView = client
         .delete(&format!("/v1/cluster/agents/{}", escape(node)))
         .await?;
-    printer.result(&view, |_| {
+    printer.finish(&view, |_| {
         format!("the agent of {node} is refused; to let it in: platform cluster token --role agent --node {node}")
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 /// Writes the file whole and checked, or not at all.
@@ -377,8 +367,7 @@ async fn save(client: &Client, printer: &Printer, file: &Path) -> Outcome {
 
 fn inspect(printer: &Printer, file: &Path) -> Outcome {
     let holds = backup::inspect(file).map_err(|error| Failure::error(error.to_string()))?;
-    printer.result(&holds, |_| summary_text(&holds))?;
-    Ok(exit::DONE)
+    printer.finish(&holds, |_| summary_text(&holds))
 }
 
 /// Says what would be lost, and does it only with --force.

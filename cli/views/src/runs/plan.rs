@@ -6,7 +6,9 @@ use crate::{
     pools_asked, resumed,
 };
 use cli_output::Paint;
-use cli_output::amounts::{bytes, duration, duration_ms, gpu_hours, memory, metric, milli, money};
+use cli_output::amounts::{
+    bytes, count, duration, duration_ms, gpu_hours, memory, metric, milli, money,
+};
 use cli_output::tables::{indented, pairs, plain};
 use cli_project::{dependencies, launcher};
 use platform_proto::http::{CostReport, RunSpec, RunView, SubmitResponse, TrackedRun};
@@ -86,10 +88,7 @@ fn workload(plan: &SubmitResponse, upload: Option<&Upload>) -> Rows {
 }
 
 fn folder(upload: &Upload) -> String {
-    let files = match upload.files {
-        1 => "1 file".to_owned(),
-        files => format!("{files} files"),
-    };
+    let files = count(upload.files as u64, "file", "files");
     let sent = match upload.stored {
         true => "stored already".to_owned(),
         false => format!("{} to send", bytes(upload.packed_bytes)),

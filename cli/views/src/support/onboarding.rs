@@ -2,7 +2,7 @@
 
 use crate::explanation;
 use cli_output::Paint;
-use cli_output::amounts::{ago, duration};
+use cli_output::amounts::{ago, count, duration};
 use cli_output::escapes::Strip;
 use cli_output::tables::{indented, pairs, plain, ranked_table, table};
 use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionReport};
@@ -13,10 +13,6 @@ use platform_spec::Zone;
 const MOST_NAMED: usize = 4;
 /// Characters of a question that a list shows.
 const QUESTION_IN_LIST: usize = 60;
-
-fn count(number: u64, one: &str, several: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { several })
-}
 
 /// `platform friction`. `period` is "this month" or the like.
 pub fn friction(

@@ -1,7 +1,7 @@
 //! What is said of imported models, and of what differs between versions.
 
 use cli_output::Paint;
-use cli_output::amounts::bytes;
+use cli_output::amounts::{bytes, count};
 use cli_output::tables::{pairs, plain, side_by_side};
 use serde::Serialize;
 use serde_json::Value;
@@ -53,10 +53,7 @@ pub struct Differences {
 
 /// `platform models import`.
 pub fn imported(told: &Told) -> String {
-    let files = match told.files {
-        1 => "1 file".to_owned(),
-        many => format!("{many} files"),
-    };
+    let files = count(told.files as u64, "file", "files");
     let requirements: Vec<String> = told.requirements.iter().map(|line| plain(line)).collect();
     let others: Vec<String> = told.others.iter().map(|other| plain(other)).collect();
     let version = told.version.map(|version| format!(" version {version}"));

@@ -9,7 +9,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, time_zone};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{PolicyTest, PolicyTested, PolicyView};
 use platform_spec::Zone;
 
@@ -76,8 +75,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Policy) -> Outcome {
 async fn show(client: &Client, printer: &Printer) -> Outcome {
     let policy: PolicyView = client.get("/v1/policy").await?;
     let zone = time_zone::named(client, policy.time_zone.as_deref()).await?;
-    printer.result(&policy, |_| cli_views::policy(&policy, &zone))?;
-    Ok(exit::DONE)
+    printer.finish(&policy, |_| cli_views::policy(&policy, &zone))
 }
 
 async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
@@ -99,14 +97,12 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
             policy: wanted,
             since_us: u64::MAX,
         };
-        let _: PolicyTested = client
-            .change(Method::POST, "/v1/policy/test", &test)
-            .await?;
+        let _: PolicyTested = client.post("/v1/policy/test", &test).await?;
         printer.result(&test.policy, |_| cli_views::policy(&test.policy, &zone))?;
         printer.note("nothing was changed");
         return Ok(exit::DONE);
     }
-    let policy: PolicyView = client.change(Method::PUT, "/v1/policy", &wanted).await?;
+    let policy: PolicyView = client.put("/v1/policy", &wanted).await?;
     printer.result(&policy, |_| cli_views::policy(&policy, &zone))?;
     if sets_classes {
         printer.note(
@@ -132,9 +128,6 @@ async fn test(client: &Client, printer: &Printer, args: Test) -> Outcome {
     let since_us = time_zone::moment_us(client, &args.since, amounts::now_us()).await?;
     let (policy, _) = changed(client, client.get("/v1/policy").await?, args.changes).await?;
     let test = PolicyTest { policy, since_us };
-    let tested: PolicyTested = client
-        .change(Method::POST, "/v1/policy/test", &test)
-        .await?;
-    printer.result(&tested, |paint| cli_views::policy_tested(&tested, paint))?;
-    Ok(exit::DONE)
+    let tested: PolicyTested = client.post("/v1/policy/test", &test).await?;
+    printer.finish(&tested, |paint| cli_views::policy_tested(&tested, paint))
 }

@@ -9,7 +9,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, Global, escape, parse, with_query};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
-use http::Method;
 use name_conflict::{check, remember};
 use platform_proto::http::{
     CronTrigger, DataTrigger, Missed, Overlap, ScheduleChangeRequest, ScheduleList,
@@ -170,11 +169,7 @@ impl Named {
         reason: Option<String>,
     ) -> Result<ScheduleView, Failure> {
         client
-            .change(
-                Method::POST,
-                &self.path(action),
-                &ScheduleChangeRequest { reason },
-            )
+            .post(&self.path(action), &ScheduleChangeRequest { reason })
             .await
     }
 }
@@ -188,8 +183,7 @@ pub async fn run(global: &Global, printer: &Printer, args: ScheduleArgs) -> Outc
     let (schedule, note): (ScheduleView, &str) = match verb {
         Verb::List => {
             let list: ScheduleList = client.get("/v1/schedules").await?;
-            printer.result(&list, |paint| cli_views::schedules(&list.schedules, paint))?;
-            return Ok(exit::DONE);
+            return printer.finish(&list, |paint| cli_views::schedules(&list.schedules, paint));
         }
         Verb::Show(named) => (client.get(&named.path("")).await?, ""),
         Verb::Pause { named, reason } => (named.change(client, "/pause", reason).await?, ""),
@@ -205,8 +199,7 @@ pub async fn run(global: &Global, printer: &Printer, args: ScheduleArgs) -> Outc
         } => (client.get(&named.path("")).await?, "nothing was changed"),
         Verb::Remove { named, .. } => {
             let removed: ScheduleView = client.delete(&named.path("")).await?;
-            printer.result(&removed, |_| format!("removed schedule {}\n", removed.name))?;
-            return Ok(exit::DONE);
+            return printer.finish(&removed, |_| format!("removed schedule {}\n", removed.name));
         }
     };
     show(printer, &schedule, note)
@@ -259,7 +252,7 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         triggers,
         dry_run: true,
     };
-    let checked: ScheduleView = client.change(Method::PUT, &path, &request).await?;
+    let checked: ScheduleView = client.put(&path, &request).await?;
     let existing: ScheduleList = client.get("/v1/schedules").await?;
     let old = existing
         .schedules
@@ -276,11 +269,7 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
     }
     remember(&checked, &folder);
     request.dry_run = false;
-    show(
-        printer,
-        &client.change(Method::PUT, &path, &request).await?,
-        "",
-    )
+    show(printer, &client.put(&path, &request).await?, "")
 }
 
 impl When {

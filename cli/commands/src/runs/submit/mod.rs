@@ -19,7 +19,6 @@ use cli_output::{Printer, amounts};
 use cli_project::pack::{self, Listing, Package};
 use cli_views::plan as plan_output;
 use cost_tags::{complete, of_pipeline};
-use http::Method;
 use platform_proto::http::{SubmitRequest, SubmitResponse};
 use prepare::Prepared;
 use std::sync::Arc;
@@ -146,7 +145,7 @@ async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outco
         send(client, printer, package).await?;
     }
     request.dry_run = false;
-    let submitted: SubmitResponse = client.change(Method::POST, "/v1/runs", &request).await?;
+    let submitted: SubmitResponse = client.post("/v1/runs", &request).await?;
     if detach {
         return leave(printer, &submitted);
     }
@@ -227,7 +226,7 @@ async fn plan(
         asked.spec.source_sha256 = None;
         asked.spec.requirements_path = None;
     }
-    let mut plan: SubmitResponse = client.change(Method::POST, "/v1/runs", &asked).await?;
+    let mut plan: SubmitResponse = client.post("/v1/runs", &asked).await?;
     plan.spec.source_sha256 = request.spec.source_sha256.clone();
     plan.spec.requirements_path = request.spec.requirements_path.clone();
     Ok(plan)

@@ -3,8 +3,7 @@
 use clap::{Args, Subcommand};
 use cli_client::Client;
 use cli_output::Printer;
-use cli_output::failure::{Outcome, exit};
-use http::Method;
+use cli_output::failure::Outcome;
 use platform_proto::http::{NoteList, NoteRequest, NoteSubject, NoteView};
 
 const NOTES: &str = "/v1/adoption/notes";
@@ -58,15 +57,13 @@ pub async fn run(client: &Client, printer: &Printer, verb: Note) -> Outcome {
         Note::Help(counted) => (NoteSubject::Help, counted),
         Note::List => {
             let list: NoteList = client.get(NOTES).await?;
-            printer.result(&list, |paint| cli_views::adoption_notes(&list, paint))?;
-            return Ok(exit::DONE);
+            return printer.finish(&list, |paint| cli_views::adoption_notes(&list, paint));
         }
         Note::Remove { number } => {
             let note: NoteView = client.delete(&format!("{NOTES}/{number}")).await?;
-            printer.result(&note, |_| {
+            return printer.finish(&note, |_| {
                 format!("removed {}", cli_views::adoption_note(&note))
-            })?;
-            return Ok(exit::DONE);
+            });
         }
     };
     let request = NoteRequest {
@@ -75,9 +72,8 @@ pub async fn run(client: &Client, printer: &Printer, verb: Note) -> Outcome {
         date: counted.date,
         text: counted.text.unwrap_or_default(),
     };
-    let note: NoteView = client.change(Method::POST, NOTES, &request).await?;
-    printer.result(&note, |_| {
+    let note: NoteView = client.post(NOTES, &request).await?;
+    printer.finish(&note, |_| {
         format!("added {}", cli_views::adoption_note(&note))
-    })?;
-    Ok(exit::DONE)
+    })
 }

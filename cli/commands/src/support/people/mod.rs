@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, escape, with_query};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use http::Method;
 use platform_proto::http::{
     AccessRevoked, PeopleImport, PeopleImported, PersonList, PersonRecord, PersonView,
 };
@@ -113,18 +112,16 @@ async fn import(client: &Client, printer: &Printer, args: Import) -> Outcome {
         replace: args.replace,
         dry_run: args.dry_run,
     };
-    let imported: PeopleImported = client.change(Method::POST, "/v1/people", &request).await?;
-    printer.result(&imported, |_| {
+    let imported: PeopleImported = client.post("/v1/people", &request).await?;
+    printer.finish(&imported, |_| {
         cli_views::people_imported(&imported, request.people.len())
-    })?;
-    Ok(exit::DONE)
+    })
 }
 
 async fn list(client: &Client, printer: &Printer, all: bool) -> Outcome {
     let mut list: PersonList = client.get("/v1/people").await?;
     list.people.retain(|person| all || person.counts);
-    printer.result(&list, |paint| cli_views::people(&list, paint))?;
-    Ok(exit::DONE)
+    printer.finish(&list, |paint| cli_views::people(&list, paint))
 }
 
 async fn show(client: &Client, printer: &Printer, user: Option<String>) -> Outcome {
@@ -133,8 +130,7 @@ async fn show(client: &Client, printer: &Printer, user: Option<String>) -> Outco
         None => "/v1/whoami/record".to_owned(),
     };
     let record: PersonRecord = client.get(&path).await?;
-    printer.result(&record, |_| cli_views::person_record(&record))?;
-    Ok(exit::DONE)
+    printer.finish(&record, |_| cli_views::person_record(&record))
 }
 
 async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outcome {
