@@ -34,7 +34,7 @@ use coordinator_services::credentials::token_uses;
 use coordinator_services::private_files::{FileError, private_folder};
 use coordinator_services::traffic;
 use coordinator_tracking::{BlobStore, DiskReserve, Tracking};
-pub use coordinator_tracking::{Database, check_dump, check_path};
+pub use coordinator_tracking::{Database, check_dump};
 use local_tokens::LocalTokens;
 use model_versions::numbering;
 pub use platform_transport::Certificate;

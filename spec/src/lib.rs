@@ -5,6 +5,7 @@
 
 mod amounts;
 mod feature_levels;
+mod files;
 mod ids;
 mod policy;
 mod records;
@@ -14,6 +15,7 @@ mod time;
 
 pub use amounts::*;
 pub use feature_levels::*;
+pub use files::*;
 pub use ids::*;
 pub use policy::*;
 pub use records::*;

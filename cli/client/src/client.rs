@@ -164,7 +164,7 @@ impl Client {
     }
 
     /// Changes something: done once, however often the connection breaks.
-    pub async fn change<T: DeserializeOwned>(
+    async fn change<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,

@@ -1,4 +1,6 @@
 //! The commands that talk to the API, grouped by feature. Each file declares the options of a command and runs it.
+//!
+//! This crate depends on no server crate, so an edit in the API, the scheduler or the gateway does not recompile it.
 
 pub mod access;
 pub mod cluster;

@@ -19,4 +19,3 @@ pub use routes::router::{ExtraRoutes, router};
 pub use runs::convert::history::{array_from_http, run_from_http};
 pub use runs::history::read_frame;
 pub use support::adoption_report::post_weekly;
-pub use tracking::blobs::LARGEST_BLOB_BYTES;

@@ -13,6 +13,6 @@ mod tests;
 
 pub use chargeback::{CentreCost, Chargeback, Shared};
 pub use files::{FileError, focus_csv, focus_parquet};
-pub use month::{Month, parse_month};
+pub use month::Month;
 pub use prices::{Span, discount_spans, price_spans};
 pub use statement::{Served, Statement};

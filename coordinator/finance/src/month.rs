@@ -4,21 +4,6 @@ use coordinator_core::costs::{ChargebackRules, FinanceHistory, NodeDevices, Pric
 use platform_spec::{Date, NodeName, Zone};
 use std::collections::BTreeMap;
 
-/// The first day of a month that is written `2026-11`.
-pub fn parse_month(text: &str) -> Option<Date> {
-    let number = |digits: &str, count| {
-        let is_plain = digits.len() == count && digits.bytes().all(|byte| byte.is_ascii_digit());
-        digits.parse::<u64>().ok().filter(|_| is_plain)
-    };
-    let (year, month) = text.split_once('-')?;
-    let (year, month) = (number(year, 4)?, number(month, 2)?);
-    ((1970..9999).contains(&year) && (1..=12).contains(&month)).then_some(Date {
-        year,
-        month,
-        day: 1,
-    })
-}
-
 /// A month, as far as it has passed.
 #[derive(Debug, Clone)]
 pub struct Month {

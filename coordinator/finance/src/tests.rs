@@ -7,7 +7,7 @@ use coordinator_admission::policy::ScheduledPrice;
 use coordinator_core::costs::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
 use platform_spec::{
     Date, FinancePolicy, HOUR_US, LedgerRow, NodeName, PoolName, RunId, SharedCost, TenantName,
-    UserName, Zone,
+    UserName, Zone, parse_month,
 };
 use std::collections::BTreeMap;
 

@@ -14,12 +14,12 @@ use axum::body::Body;
 use axum::extract::{Path, Request};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
-use coordinator_api::LARGEST_BLOB_BYTES;
 use coordinator_api::server::media_types::media_type;
 use coordinator_api::server::{ApiError, App, Call};
 use coordinator_api::tracking::changes::Resource;
 use coordinator_tracking::{Artifact, check_not_log};
 use futures::TryStreamExt as _;
+use platform_spec::LARGEST_BLOB_BYTES;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -2,7 +2,8 @@
 //! and `EXPERIMENT/traces/ID/artifacts/PATH`. Clients ask for nothing but what an answer has named.
 
 use crate::error::Failure;
-use coordinator_tracking::{check_path, is_tracked_run};
+use coordinator_tracking::is_tracked_run;
+use platform_spec::check_path;
 
 /// What files belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -81,38 +81,6 @@ pub fn check_not_log(run: &str, path: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the path of an artifact, or of a model's file: relative, `/` between parts, and it never leaves its folder on any
-/// operating system that may one day read it.
-pub fn check_path(path: &str) -> Result<(), String> {
-    let shown = || path.chars().take(80).collect::<String>();
-    if path.is_empty() || path.len() > 1024 {
-        return Err(format!(
-            "a path has {} bytes, allowed are 1 to 1024",
-            path.len()
-        ));
-    }
-    if path.chars().any(|c| c.is_control() || c == '\\') {
-        return Err(format!(
-            "path {:?} has a control character or a backslash",
-            shown()
-        ));
-    }
-    if path
-        .split('/')
-        .any(|part| part.is_empty() || part == "." || part == "..")
-    {
-        return Err(format!(
-            "path {:?} is not a plain relative path: no leading '/', no empty part, no '.' and no '..'",
-            shown()
-        ));
-    }
-    // `C:x` is a drive elsewhere.
-    if path.as_bytes().get(1) == Some(&b':') {
-        return Err(format!("path {:?} names a drive", shown()));
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -133,18 +101,6 @@ mod tests {
             "../run-1", "run-1\n",
         ] {
             assert!(!is_tracked_run(bad), "{bad}");
-        }
-    }
-
-    #[test]
-    fn paths_that_leave_the_folder_are_refused() {
-        for good in ["a", "a/b.txt", "model/.hidden", "a..b", "ünïcode"] {
-            assert_eq!(check_path(good), Ok(()), "{good}");
-        }
-        for bad in [
-            "", "/a", "a/", "a//b", "..", "a/../b", "./a", "a\\b", "a\u{0}", "a\nb", "C:a",
-        ] {
-            assert!(check_path(bad).is_err(), "{bad}");
         }
     }
 

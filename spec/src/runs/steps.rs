@@ -47,3 +47,9 @@ pub struct DataSource {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprint: Option<String>,
 }
+
+/// The cost tag that names the pipeline of a step.
+pub const PIPELINE_TAG: &str = "pipeline";
+
+/// The cost tag that names the function of a step.
+pub const STEP_TAG: &str = "step";

@@ -328,7 +328,7 @@ fn on_the_calendar_us(text: &str, zone: &Zone) -> Option<u64> {
 
 /// A date or time without a zone, in microseconds since 1970-01-01 00:00 on the same clock.
 fn local_us(text: &str) -> Option<u64> {
-    if let Some(first) = coordinator_finance::parse_month(text) {
+    if let Some(first) = platform_spec::parse_month(text) {
         return Some(first.start_us());
     }
     // A parser of dates alone skips the time behind one, and one of times a zone.

@@ -1,8 +1,7 @@
 //! Months as people name them: `2026-11`, `last`, `this`.
 
 use cli_output::failure::Failure;
-use coordinator_finance::parse_month;
-use platform_spec::{Date, Zone};
+use platform_spec::{Date, Zone, parse_month};
 
 /// A month, before the time zone and the clock are known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,8 +44,12 @@ mod tests {
 
     #[test]
     fn months_and_dates_are_those_of_the_platforms_time_zone() {
-        let berlin = coordinator_services::time_zone::look_up("Europe/Berlin").unwrap();
         let utc = |text| moment_us(text, 0, &Zone::default()).unwrap();
+        let (spring, autumn) = (utc("2026-03-29T01:00"), utc("2026-10-25T01:00"));
+        let berlin = Zone {
+            name: "Europe/Berlin".to_owned(),
+            offsets: vec![(0, 3600), (spring, 7200), (autumn, 3600)],
+        };
         let new_year_us = utc("2026-12-31T23:30");
         let month = |text, zone| choice(text).unwrap().date(zone, new_year_us).month_text();
         assert_eq!(

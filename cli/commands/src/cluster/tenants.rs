@@ -4,8 +4,8 @@ use clap::Subcommand;
 use cli_client::{Client, escape};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use coordinator_admission::quotas::Exception;
 use platform_proto::http::{ExceptionRequest, TenantChange, TenantList, TenantRequest, TenantView};
+use platform_spec::Exception;
 
 /// `platform tenants`.
 #[derive(Debug, Subcommand)]

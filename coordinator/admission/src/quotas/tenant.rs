@@ -1,8 +1,8 @@
 //! Tenants in their tree, and what each is guaranteed, may reach and lends in a pool.
 
 use super::dimension::Meter;
-use super::exceptions::{Allowance, Exception};
-use platform_spec::{PoolName, TenantName};
+use super::exceptions::Allowance;
+use platform_spec::{Exception, PoolName, TenantName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! The coordinator's side of the agent protocol.
 
 use super::members::{agent_key_hash, is_known};
-use crate::LARGEST_BLOB_BYTES;
 use crate::costs::off_platform::Booked;
 use crate::runs::checkpoints::Restore;
 use crate::server::App;
@@ -34,7 +33,7 @@ use platform_proto::agent::{
 };
 use platform_spec::{
     AGENT_KEYS_LEVEL, BACK_OFF_LEVEL, Epoch, GANG_NETWORKS_LEVEL, HARDWARE_LEVEL, HEALTH_LEVEL,
-    LOCALITY_LEVEL, MemberKey, NodeName, OFF_PLATFORM_LEVEL, TRUE_END_LEVEL,
+    LARGEST_BLOB_BYTES, LOCALITY_LEVEL, MemberKey, NodeName, OFF_PLATFORM_LEVEL, TRUE_END_LEVEL,
 };
 use platform_transport::{Party, Subject};
 use std::collections::BTreeSet;

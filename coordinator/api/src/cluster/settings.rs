@@ -6,7 +6,6 @@ use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::{Path, State};
 use coordinator_admission::policy::{Pool, PoolOrder, Role};
-use coordinator_admission::quotas::Exception;
 use coordinator_core::commands::{self, Command, ParentChange, QuotaChange};
 use coordinator_core::state::State as Replicated;
 use coordinator_scheduler::forecast;
@@ -15,7 +14,7 @@ use platform_proto::http::{
     PoolView, QuotaList, QuotaRequest, QuotaView, RefusedUnderPolicy, TenantChange, TenantList,
     TenantRequest, TenantView,
 };
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{Exception, PoolName, TenantName};
 use std::collections::BTreeMap;
 
 /// Most runs that one test of a policy checks: it takes a few milliseconds, in which no change is applied.

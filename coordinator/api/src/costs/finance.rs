@@ -9,15 +9,14 @@ use coordinator_admission::{Refusal, RefusalKind};
 use coordinator_core::costs::ChargebackRules;
 use coordinator_core::state::State as Replicated;
 use coordinator_finance::{
-    CentreCost, Month, Served, Statement, discount_spans, focus_csv, focus_parquet, parse_month,
-    price_spans,
+    CentreCost, Month, Served, Statement, discount_spans, focus_csv, focus_parquet, price_spans,
 };
 use coordinator_services::time_zone::look_up;
 use platform_proto::http::{
     ChargebackReport, ChargebackRow, DiscountPeriod, FromBooks, PriceHistory, PricePeriod,
     TimeZoneView, UtcOffset,
 };
-use platform_spec::PEOPLE_LEVEL;
+use platform_spec::{PEOPLE_LEVEL, parse_month};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

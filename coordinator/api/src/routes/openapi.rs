@@ -4,8 +4,8 @@
 use super::builder::{Access, Describe, Operation};
 use crate::server::schema::Types;
 use coordinator_admission::policy::Role;
-use coordinator_admission::quotas::Exception;
 use platform_proto::http::ErrorBody;
+use platform_spec::Exception;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 

@@ -16,7 +16,6 @@ use coordinator_admission::releases::{
 };
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::{Deployment, unknown_deployment};
-use coordinator_core::pipelines::{PIPELINE_TAG, STEP_TAG};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking::{ModelVersion, RegisteredModel, TrackedRun};
@@ -24,7 +23,9 @@ use platform_proto::http::{
     ApprovalList, ArtifactView, ConsentRequest, DeploymentChange, DeploymentList,
     DeploymentRequest, DeploymentView, FromBooks, TrafficHistory, TrafficMinute,
 };
-use platform_spec::{INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PoolName, TenantName};
+use platform_spec::{
+    INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PIPELINE_TAG, PoolName, STEP_TAG, TenantName,
+};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;

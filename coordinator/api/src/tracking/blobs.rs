@@ -15,12 +15,9 @@ use coordinator_admission::policy::Role;
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
 use platform_proto::http::{ArtifactView, FileList};
-use platform_spec::TenantName;
+use platform_spec::{LARGEST_BLOB_BYTES, TenantName};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
-
-/// Largest blob that may be stored: a model's weights, not a disk image of everything.
-pub const LARGEST_BLOB_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
 /// Largest list of files, and largest requirements file, that the server writes for a run.
 const MOST_LIST_BYTES: u64 = 16 * 1024 * 1024;

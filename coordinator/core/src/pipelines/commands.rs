@@ -1,14 +1,14 @@
 //! What the run of a pipeline asks for.
 
-use super::types::{ModelDecision, PIPELINE_TAG, STEP_TAG, Step, full_key};
+use super::types::{ModelDecision, Step, full_key};
 use crate::audit::{Record, release};
 use crate::deployments::{Release, ReleasePhase};
 use crate::state::{Applied, Event, Outcome, State};
 use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, ensure};
 use platform_spec::{
-    DataSource, INTEGRITY_LEVEL, LaunchOptions, ModelName, PIPELINES_LEVEL, PoolName, RunId,
-    StepOptions, check_function_name,
+    DataSource, INTEGRITY_LEVEL, LaunchOptions, ModelName, PIPELINE_TAG, PIPELINES_LEVEL, PoolName,
+    RunId, STEP_TAG, StepOptions, check_function_name,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

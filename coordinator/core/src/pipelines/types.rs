@@ -8,11 +8,6 @@ use platform_spec::{DataSource, ModelName, RunId, ScheduleName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The cost tag that names the pipeline of a step.
-pub const PIPELINE_TAG: &str = "pipeline";
-/// The cost tag that names the function of a step.
-pub const STEP_TAG: &str = "step";
-
 /// What a run has done as a pipeline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pipeline {

@@ -9,10 +9,9 @@ use crate::runs::{
 };
 use crate::state::{Event, State, note_stoppable};
 use coordinator_admission::Grant;
-use coordinator_admission::quotas::Exception;
 use coordinator_admission::workload::{MemberDemand, WorkloadSpec};
 use core::net::IpAddr;
-use platform_spec::{Epoch, MemberKey, OutboxBody, PoolName, RunId, TenantName};
+use platform_spec::{Epoch, Exception, MemberKey, OutboxBody, PoolName, RunId, TenantName};
 use std::collections::BTreeSet;
 
 /// What a member may still add to what its run recorded.

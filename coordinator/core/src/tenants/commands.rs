@@ -2,8 +2,7 @@
 
 use crate::audit::Record;
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::quotas::Exception;
-use platform_spec::{HARDWARE_LEVEL, SECRETS_LEVEL, TenantName};
+use platform_spec::{Exception, HARDWARE_LEVEL, SECRETS_LEVEL, TenantName};
 use serde::{Deserialize, Serialize};
 
 /// Create a tenant.

@@ -3,11 +3,11 @@
 use super::commands::ParentChange;
 use crate::state::{Event, Outcome, State};
 use coordinator_admission::quotas::{
-    self, Allowance, Exception, MOST_TENANT_LEVELS, Meter, Tenant, tenant_and_above,
+    self, Allowance, MOST_TENANT_LEVELS, Meter, Tenant, tenant_and_above,
 };
 use coordinator_admission::releases::check_reason;
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::TenantName;
+use platform_spec::{Exception, TenantName};
 
 const MOST_WEIGHT: u32 = 1_000;
 

@@ -1,14 +1,12 @@
 //! Secrets and exceptions of tenants: who has them, who may ask for them, what the audit keeps.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::quotas::Exception;
 use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::EndKind;
 use coordinator_core::secrets::MOST_SECRETS_OF_A_RUN;
 use coordinator_fixtures::*;
-use platform_spec::{Epoch, MemberKey, OutboxBody, RunId, SECRETS_LEVEL};
+use platform_spec::{Epoch, Exception, MemberKey, OutboxBody, RunId, SECRETS_LEVEL};
 
 fn set(tenant: &str, name: &str, sealed: &[u8]) -> Command {
     Command::SetSecret(commands::SetSecret {

@@ -2,8 +2,8 @@
 
 use cli_client::Client;
 use cli_output::Printer;
-use coordinator_core::pipelines::PIPELINE_TAG;
 use platform_proto::http::{PolicyView, RunSpec, Whoami};
+use platform_spec::PIPELINE_TAG;
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::process::Command;

@@ -93,15 +93,15 @@ fn found(place: &Path, path: &Path) -> Result<Found, Failure> {
     let text = path
         .to_str()
         .ok_or_else(|| refused(format!("the name {path:?} is not UTF-8")))?;
-    coordinator::check_path(text).map_err(refused)?;
+    platform_spec::check_path(text).map_err(refused)?;
     let mut file = File::open(place).map_err(on_path("read", place))?;
     let size_bytes = file.metadata().map_err(on_path("read", place))?.len();
-    if size_bytes > coordinator_api::LARGEST_BLOB_BYTES {
+    if size_bytes > platform_spec::LARGEST_BLOB_BYTES {
         return Err(
             Failure::usage(format!("{path:?} has {}", bytes(size_bytes)))
                 .allowed(format!(
                     "files of up to {}",
-                    bytes(coordinator_api::LARGEST_BLOB_BYTES)
+                    bytes(platform_spec::LARGEST_BLOB_BYTES)
                 ))
                 .hint("save the model in several files: frameworks call them shards"),
         );
