@@ -74,6 +74,7 @@ fn every_phrase_that_names_a_cause_is_in_a_message() {
         "cli/daemon",
         "cli/src/local",
         "cli/project/src/pack",
+        "coordinator/admission/src",
         "coordinator/core/src",
         "coordinator/scheduler/src",
         "coordinator/admission/src",
