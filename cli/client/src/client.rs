@@ -628,16 +628,4 @@ mod tests {
         .collect();
         insta::assert_snapshot!(refused);
     }
-
-    #[test]
-    fn paths_and_queries_are_escaped() {
-        assert_eq!(escape("../a b"), "..%2Fa%20b");
-        assert_eq!(
-            with_query(
-                "/v1/runs",
-                &[("tag", Some("team=a&b".to_owned())), ("user", None)]
-            ),
-            "/v1/runs?tag=team%3Da%26b"
-        );
-    }
 }

@@ -40,3 +40,20 @@ pub fn run_path(id: &str) -> String {
     let kind = if is_array(id) { "arrays" } else { "runs" };
     format!("/v1/{kind}/{id}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_and_queries_are_escaped() {
+        assert_eq!(escape("../a b"), "..%2Fa%20b");
+        assert_eq!(
+            with_query(
+                "/v1/runs",
+                &[("tag", Some("team=a&b".to_owned())), ("user", None)]
+            ),
+            "/v1/runs?tag=team%3Da%26b"
+        );
+    }
+}

@@ -72,6 +72,7 @@ fn every_phrase_that_names_a_cause_is_in_a_message() {
     for folder in [
         "cli/commands",
         "cli/daemon",
+        "cli/src/help",
         "cli/src/local",
         "cli/project/src/pack",
         "coordinator/admission/src",
