@@ -77,7 +77,7 @@ def save_and_restore(source: Path, folder: Path) -> dict[str, float]:
             server.terminate()
     seen = {key: value for line in lines if line.startswith("{") for key, value in json.loads(line).items()}
     if seen.pop("bytes") != source.stat().st_size:
-        sys.exit("the restored file has another size")
+        sys.exit("the restored file has the wrong size")
     seen["seconds"] = seen.pop("restored") - seen.pop("began")
     return {**seen, "platform_mib": int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1024}
 

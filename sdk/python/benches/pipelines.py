@@ -130,7 +130,7 @@ class Bench:
         try:
             while not answers(f"http://127.0.0.1:{port}{health}"):
                 if server.poll() is not None:
-                    sys.exit(f"{' '.join(command)} has ended")
+                    sys.exit(f"{' '.join(command)} has exited")
                 time.sleep(0.2)
             yield
         finally:

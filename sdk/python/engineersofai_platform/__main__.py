@@ -18,19 +18,19 @@ def main(arguments: Optional[list[str]] = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform")
     parser.add_argument("--version", action="version", version=__version__)
     commands = parser.add_subparsers(dest="command", required=True)
-    sync = commands.add_parser("sync", help="send what was recorded while no server answered")
-    sync.add_argument("--spool", help="folder to send from (default: $PLATFORM_SPOOL, else the one of the home)")
+    sync = commands.add_parser("sync", help="upload the runs that were recorded offline")
+    sync.add_argument("--spool", help="spool folder to upload (default: $PLATFORM_SPOOL, or spool in $PLATFORM_HOME)")
     of_mlflow = commands.add_parser(
         "import-mlflow",
-        help="bring experiments, runs and models of an MLflow server or folder",
-        description="Brings experiments, runs and models of MLflow to the platform. It may be interrupted and started "
-        "again: what is there is passed over. Needs the package mlflow, which signs in to the source by its own "
-        "variables, such as MLFLOW_TRACKING_USERNAME.",
+        help="import experiments, runs and models from an MLflow server or folder",
+        description="Import experiments, runs and models from MLflow. An interrupted import can be restarted, "
+        "and skips what was already imported. Needs the mlflow package, which reads the source's "
+        "credentials from variables such as MLFLOW_TRACKING_USERNAME.",
     )
     of_mlflow.add_argument("source", metavar="SOURCE", help="http://HOST:5000, ./mlruns or sqlite:///mlflow.db")
-    of_mlflow.add_argument("--dry-run", action="store_true", help="only count what is there on both sides")
+    of_mlflow.add_argument("--dry-run", action="store_true", help="compare the counts on both sides without importing")
     of_mlflow.add_argument(
-        "--experiment", metavar="NAME", action="append", default=[], help="only this one; may be given several times"
+        "--experiment", metavar="NAME", action="append", default=[], help="import only this experiment; can be repeated"
     )
     of_mlflow.add_argument("--json", action="store_true", help="print the counts as JSON")
     given = parser.parse_args(arguments)

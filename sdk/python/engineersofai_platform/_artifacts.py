@@ -18,7 +18,7 @@ def clean_name(name: str) -> str:
     parts = [part for part in name.replace(os.sep, "/").split("/") if part not in ("", ".")]
     if name.startswith("/") or not parts or ".." in parts or name[1:2] == ":":
         raise PlatformError(
-            f"artifact name {name!r} leaves the folder of the run; use a relative path without '..', such as "
+            f"artifact name {name!r} is outside the run's folder; use a relative path without '..', such as "
             "plots/loss.png"
         )
     # What a path must not hold on any system that may one day read it.
@@ -32,7 +32,7 @@ def files_of(path: Union[str, os.PathLike[str]], name: Optional[str]) -> Iterato
     if os.path.isfile(source):
         return iter([(base, source)])
     if not os.path.isdir(source):
-        raise PlatformError(f"no file or folder {source!r} in {os.getcwd()}; give the path of one that is there")
+        raise PlatformError(f"no file or folder {source!r} in {os.getcwd()}; pass an existing path")
     found = []
     for folder, _, files in os.walk(source):
         for file in files:

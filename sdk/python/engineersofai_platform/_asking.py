@@ -28,7 +28,7 @@ class Asking:
     def __init__(self) -> None:
         server = _settings.server()
         if server is None:
-            raise PlatformError("no platform is known here; `platform login --url URL` remembers one")
+            raise PlatformError("no server configured; run `platform login --url URL`")
         self._server: Server = server
         self._client = _client(server)
 
@@ -56,7 +56,7 @@ class Asking:
 
     def _told(self, error: Exception) -> PlatformError:
         if not isinstance(error, _http.Refused):
-            return Unanswered(f"no answer from the platform at {self._server.url}: {error}")
+            return Unanswered(f"no response from the platform at {self._server.url}: {error}")
         return PlatformError(error.with_allowed())
 
 

@@ -81,7 +81,7 @@ def guarded(call: Callable[..., Any], *arguments: Any) -> Any:
         return call(*arguments)
     except Exception as error:
         told = f"{type(error).__name__}: {error}"
-        say(f"autolog left something out ({told})", once=("autolog", told))
+        say(f"autolog skipped some values after an error ({told})", once=("autolog", told))
         return None
 
 

@@ -84,7 +84,7 @@ def _json(value: Any, indent: Optional[int] = None) -> bytes:
 def _table(value: Any, extension: str) -> bytes:
     """The form in which MLflow keeps its tables, too."""
     if extension not in (".json", ".csv"):
-        raise PlatformError(f"tables are written as .json or .csv, and not as {extension}")
+        raise PlatformError(f"cannot write a table as {extension}; use a name that ends with .json or .csv")
     columns, rows = _columns_and_rows(value)
     if extension == ".json":
         return _json({"columns": columns, "data": rows})
@@ -103,11 +103,11 @@ def _columns_and_rows(value: Any) -> tuple[list[str], list[list[Any]]]:
     if isinstance(value, dict):
         given = [plain(column) for column in value.values()]
         if not all(isinstance(column, list) for column in given) or len({len(column) for column in given}) > 1:
-            raise PlatformError("a dictionary of columns needs a list for each, all of one length")
+            raise PlatformError("the columns must be lists of equal length")
         return [str(name) for name in value], [list(row) for row in zip(*given)]
     rows = list(value)
     if not all(isinstance(row, dict) for row in rows):
-        raise PlatformError("give a DataFrame, a list of dictionaries, or a dictionary of columns")
+        raise PlatformError("the table must be a DataFrame, a list of dictionaries, or a dictionary of columns")
     # In the order in which the rows name them.
     columns = list(dict.fromkeys(name for row in rows for name in row))
     return [str(name) for name in columns], [[plain(row.get(name)) for name in columns] for row in rows]
@@ -124,12 +124,14 @@ def _figure(value: Any, extension: str) -> bytes:
             return bytes(value.to_image(format=extension[1:]))
         except Exception as error:  # what draws it is a package of its own, which says that in its own way
             told = str(error).strip().partition("\n")[0]
-            raise PlatformError(f"plotly made no {extension} ({told}); .html and .json need no other package") from None
+            raise PlatformError(
+                f"plotly could not write {extension} ({told}); use .html or .json, which need no extra package"
+            ) from None
     if not hasattr(value, "savefig"):
         # Axes, and what pandas and seaborn give back.
         value = getattr(value, "figure", value)
     if not hasattr(value, "savefig"):
-        raise PlatformError(f"{type(value).__name__} is no figure; give one of matplotlib or plotly")
+        raise PlatformError(f"{type(value).__name__} is not a figure; pass a matplotlib or plotly figure")
     written = io.BytesIO()
     value.savefig(written, format=extension[1:], bbox_inches="tight")
     return written.getvalue()
@@ -159,7 +161,7 @@ def _pixels(value: Any) -> Any:
     if hasattr(value, "detach"):
         value = value.detach().cpu()
     if "numpy" not in sys.modules and not hasattr(value, "__array__"):
-        raise PlatformError(f"{type(value).__name__} is no picture; give an array, an image of PIL or a path")
+        raise PlatformError(f"{type(value).__name__} is not an image; pass an array, a PIL image or a path")
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     pixels = numpy.asarray(value)
@@ -170,8 +172,8 @@ def _pixels(value: Any) -> Any:
         pixels = pixels.transpose(1, 2, 0)
     if pixels.ndim != 3 or pixels.shape[2] not in _COLOUR_TYPES or 0 in pixels.shape:
         raise PlatformError(
-            f"an array of shape {tuple(numpy.shape(value))} is no picture; allowed are (height, width), also with "
-            "1, 3 or 4 channels behind"
+            f"an array of shape {tuple(numpy.shape(value))} is not an image; expected (height, width) or (height, "
+            "width, channels) with 1, 3 or 4 channels"
         )
     if pixels.dtype.kind in "fb":
         pixels = numpy.nan_to_num(pixels.astype("float64")) * 255

@@ -54,7 +54,7 @@ class Deployment:
         until = time.monotonic() + seconds
         while not self._release["settled"]:
             if time.monotonic() >= until:
-                raise PlatformError(f"{self} is not there after {seconds:g} s: {self.detail or self.state}")
+                raise PlatformError(f"{self} is not ready after {seconds:g} s: {self.detail or self.state}")
             time.sleep(LOOK_SECONDS)
             try:
                 self._release = _release(ask("GET", f"/v1/deployments/{self.model}"), self.version)
@@ -63,9 +63,7 @@ class Deployment:
                 if time.monotonic() >= until:
                     raise
         if self.state == "awaiting-approval":
-            raise PlatformError(
-                f"{self} waits for a second person: `platform approvals approve {self.model}/v{self.version}`"
-            )
+            raise PlatformError(f"{self} needs approval: `platform approvals approve {self.model}/v{self.version}`")
         if self.state != "serving" and (self.state, self._release["goal"]) != ("staged", "staging"):
             state = self.state if self.state == "failed" else f"is {self.state}"
             paused = " and paused" if self._release["paused"] else ""

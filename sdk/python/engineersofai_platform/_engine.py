@@ -62,7 +62,7 @@ class Sender:
                 self._thread = thread
             except RuntimeError:
                 # The interpreter is ending; `sync` delivers what is left.
-                self.given_up = "the process is ending"
+                self.given_up = "the process is exiting"
 
     def wake(self) -> None:
         """There is something to send."""
@@ -126,8 +126,8 @@ class Sender:
                 self._nobody = error.nobody
                 if self._failures == 1:
                     say(
-                        f"{self.server.url} does not answer ({error}); recording to "
-                        f"{_settings.spool_folder()} and trying again",
+                        f"{self.server.url} is unreachable ({error}); recording to {_settings.spool_folder()} and "
+                        "retrying",
                         once="unreachable",
                     )
             except Refused as refusal:
@@ -140,12 +140,12 @@ class Sender:
     def _give_up(self, status: int, message: str) -> None:
         if status == 401:
             say(
-                f"{self.server.url} refused the token ({message}); recording offline; run `platform login`, then "
+                f"{self.server.url} rejected the token ({message}); recording offline; run `platform login`, then "
                 "`platform sync`",
                 once="refused",
             )
         else:
-            say(f"{self.server.url} refused records ({message}); recording offline", once="refused")
+            say(f"{self.server.url} rejected records ({message}); recording offline", once="refused")
         self.given_up = message
 
     def _pause(self) -> float:
@@ -176,7 +176,7 @@ class Sender:
                     raise
                 # The other runs of this process may fare better.
                 recorder.refused = True
-                say(f"run {recorder.run}: {self.server.url} refused its records ({refusal.message})")
+                say(f"run {recorder.run}: {self.server.url} rejected its records ({refusal.message})")
                 continue
             if recorder.journal.closed and shipment.watermark >= recorder.journal.sequence:
                 shipment.clear()
@@ -301,8 +301,8 @@ class Engine:
                 is_dev_run = recorder.run.startswith("dev-")
                 sync = "platform sync" if is_dev_run else "python -m engineersofai_platform sync"
                 say(
-                    f"run {recorder.run}: {left} records are kept in {recorder.journal.run_folder}; send them "
-                    f"with `{sync}`"
+                    f"run {recorder.run}: {left} unsent records are in {recorder.journal.run_folder}; send them with "
+                    f"`{sync}`"
                 )
 
     def answer(self, recorder: Recorder, sequence: int) -> Optional[dict[str, Any]]:

@@ -36,7 +36,7 @@ class Artifact:
         with Asking() as asking:
             content = asking.fetch(f"/v1/blobs/{self.sha256}")
         if hashlib.sha256(content).hexdigest() != self.sha256:
-            raise PlatformError(f"{self.path} arrived damaged; read it again")
+            raise PlatformError(f"{self.path} failed its checksum; try again")
         return content
 
     def read_text(self, encoding: str = "utf-8") -> str:
@@ -65,11 +65,11 @@ def fetch(asking: Asking, file: Artifact, folder: str) -> str:
                 if sha256_of(temporary) == file.sha256:
                     break
                 if left == 0:
-                    raise PlatformError(f"{file.path} arrived damaged {TRIES} times; nothing of it was kept")
+                    raise PlatformError(f"{file.path} failed its checksum {TRIES} times; the download was discarded")
         os.replace(temporary, path)
         return path
     except OSError as error:
-        raise PlatformError(f"cannot write {path} ({reason(error)}); give a folder that can be written") from error
+        raise PlatformError(f"cannot write {path} ({reason(error)}); choose a writable folder") from error
     finally:
         if os.path.exists(temporary):
             os.unlink(temporary)

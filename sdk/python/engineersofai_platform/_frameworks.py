@@ -16,8 +16,6 @@ if TYPE_CHECKING:
 
     from ._code import Code
 
-# What else whoever is refused can do.
-ASK = "If it has to be served as it is, ask whoever runs this platform"
 MARK = "__engineersofai_platform_model__"
 # Packages whose objects other versions read too.
 _STABLE = {"numpy", "scipy", "pandas", "joblib", "torch", "transformers", "tokenizers", "safetensors", "cloudpickle"}
@@ -89,9 +87,9 @@ def choose(model: Any, asked: Optional[str]) -> Framework:
         for framework in FRAMEWORKS:
             if asked in (framework.name, *framework.modules):
                 return framework
-        raise PlatformError(f"framework={asked!r} is not known; allowed are {names}")
+        raise PlatformError(f"framework={asked!r} is unknown; expected one of {names}")
     if isinstance(model, (str, os.PathLike)):
-        raise PlatformError(f"{os.fspath(model)!r} is a path; say what it holds with framework=, one of {names}")
+        raise PlatformError(f"{os.fspath(model)!r} is a path; name its framework with framework=, one of {names}")
     if getattr(model, MARK, False) is True and not isinstance(model, type):
         return PICKLE
     modules = modules_of(model)
@@ -102,8 +100,8 @@ def choose(model: Any, asked: Optional[str]) -> Framework:
     if isinstance(model, type):
         hint = "pass an instance rather than the class"
     elif model is None:
-        hint = "did the function that makes the model return it"
-    raise PlatformError(f"cannot save {class_name(model)} as a model; supported are {names}; {hint}")
+        hint = "check that the function that builds the model returns it"
+    raise PlatformError(f"cannot save {class_name(model)} as a model; the supported frameworks are {names}; {hint}")
 
 
 def requirements_of(
@@ -146,22 +144,20 @@ def _classes(model: Any, most: int = 1000) -> dict[str, Any]:
 def _save_sklearn(model: Any, folder: str) -> dict[str, Any]:
     if not any(hasattr(model, name) for name in ("predict", "transform")):
         name = type(model).__name__
-        advice = "keep its result with run.log_artifact"
+        advice = "save its result with run.log_artifact"
         if hasattr(model, "labels_"):
             advice = (
-                "register a classifier of its labels instead: "
-                f"KNeighborsClassifier().fit(X, {name.lower()}.labels_); {advice}"
+                "register a classifier trained on its labels instead: KNeighborsClassifier().fit(X, "
+                f"{name.lower()}.labels_); {advice}"
             )
-        raise PlatformError(
-            f"{name} answers only for the rows that it was fitted with, so it cannot be served; {advice}"
-        )
+        raise PlatformError(f"{name} cannot predict for new rows, so it cannot be served; {advice}")
     try:
         import skops.io  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
         path = os.path.join(folder, "model.skops")
         skops.io.dump(model, path)
         if any("<" in name for name in skops.io.get_untrusted_types(file=path)):
-            raise PlatformError("a lambda has no name by which it is found again")
+            raise PlatformError("skops cannot load a lambda")
         return {"format": "skops", "path": "model.skops", "loads_code": False, "needs": ["skops"], **_classes(model)}
     except OSError:
         raise
@@ -293,7 +289,7 @@ def _save_onnx(model: Any, folder: str) -> dict[str, Any]:
         content: Optional[bytes] = bytes(model)
     elif not hasattr(model, "SerializeToString"):
         raise PlatformError(
-            f"{class_name(model)} cannot be written back; pass the onnx.ModelProto or the path of the file"
+            f"{class_name(model)} cannot be serialized; pass the onnx.ModelProto or the path of the file"
         )
     else:
         try:

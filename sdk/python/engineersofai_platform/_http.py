@@ -59,7 +59,7 @@ def _address(url: str) -> tuple[bool, str, Optional[int], str]:
     except ValueError:
         port, parts = None, urlsplit("")
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise Unreachable(f"{url!r} is not an address; allowed are ones such as http://127.0.0.1:7477")
+        raise Unreachable(f"{url!r} is not a valid URL; expected one such as http://127.0.0.1:7477")
     return parts.scheme == "https", parts.hostname, port, parts.path.rstrip("/")
 
 

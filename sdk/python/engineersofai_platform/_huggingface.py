@@ -78,7 +78,7 @@ def _found_beside(model: Any) -> Any:
     if found is not None:
         say(f"saved with the {named} of {origin}")
     elif takes_text:
-        say("saved without a tokenizer, so it takes token ids and no text; pass tokenizer= to have it served text")
+        say("the model was saved without a tokenizer and accepts only token ids; pass tokenizer= to accept text")
     return found
 
 
@@ -125,8 +125,8 @@ def _save_adapter(model: Any, folder: str) -> dict[str, Any]:
     base = model.get_base_model()
     if not hasattr(base, "save_pretrained"):
         raise PlatformError(
-            f"the adapter is of {type(base).__name__}, which is no model of Transformers; "
-            "merge it and register the result: run.register_model(model.merge_and_unload(), ...)"
+            f"the adapter's base model is {type(base).__name__}, which is not a Transformers model; merge it and "
+            "register the result: run.register_model(model.merge_and_unload(), ...)"
         )
     # PEFT has put its own layers around those of the model, which has other names for them.
     prefix, state = model.base_model.prefix, {}
@@ -145,9 +145,8 @@ def _save_diffusers(model: Any, folder: str) -> dict[str, Any]:
 
     if "prompt" not in inspect.signature(type(model).__call__).parameters:
         raise PlatformError(
-            f"{type(model).__name__} makes pictures of nothing that a request could hold, so it cannot be served; keep "
-            "it with run.log_artifact, or register a class of your own whose predict calls it, marked with "
-            "@platform.model. If it has to be served as it is, ask whoever runs this platform"
+            f"{type(model).__name__} takes no prompt, so it cannot be served; save it with run.log_artifact, or "
+            "register a @platform.model class whose predict calls it. To serve it unchanged, ask your administrator"
         )
     model.save_pretrained(folder)
     return {"format": "save_pretrained", "path": ".", "needs": ["diffusers"]}
@@ -170,7 +169,7 @@ def options_of(pipeline: Any) -> dict[str, Any]:
                 kept[part][name] = json.loads(json.dumps(value))
             except (TypeError, ValueError) as error:
                 if not hasattr(value, "to_dict"):
-                    say(f"the pipeline's option {name} is not kept: {reason(error)}")
+                    say(f"the pipeline's option {name} was not saved: {reason(error)}")
     generation = getattr(pipeline, "generation_config", None)
     if hasattr(pipeline, "_generate_kwargs"):
         # From the fifth release on: what was asked for, and nothing that is usual.

@@ -68,8 +68,8 @@ def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optiona
     if is_quiet:
         return None, None
     say(
-        f"model {name!r} does not say itself what it takes{failure}: it cannot be tried before it is served; "
-        "register it with example=, a few rows of its input"
+        f"model {name!r} has no known input signature{failure}: it cannot be validated before it is served; register "
+        "it with example=, a few rows of its input"
     )
     return None, None
 

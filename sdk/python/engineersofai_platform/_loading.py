@@ -145,7 +145,8 @@ def _cached(asking: Asking, name: str, view: dict[str, Any]) -> str:
         # Where no lock could be had, somebody else may have been faster.
         if not os.path.isdir(folder):
             raise PlatformError(
-                f"cannot keep model {name!r} in {models} ({reason(error)}); set XDG_CACHE_HOME to a folder with room"
+                f"cannot cache model {name!r} in {models} ({reason(error)}); set XDG_CACHE_HOME to a folder with free "
+                "space"
             ) from error
     finally:
         shutil.rmtree(incoming, ignore_errors=True)
@@ -193,8 +194,8 @@ def _refuse_strangers(asking: Asking, name: str, view: dict[str, Any]) -> None:
     owner = asking.ask("GET", f"/v1/tracking/{quoted(view['run'])}").get("user")
     if not owner or owner != asking.ask("GET", "/v1/whoami")["user"]:
         raise PlatformError(
-            f"{name} v{view['version']} of {owner or 'an unknown user'} is saved in a way that runs code when it is "
-            "loaded; if you would run their code, say so: platform.load_model(..., trusted=True)"
+            f"{name} v{view['version']} of {owner or 'an unknown user'} can run code when it is loaded; if you trust "
+            "that user, call platform.load_model(..., trusted=True)"
         )
 
 

@@ -43,8 +43,8 @@ def check_name(name: object) -> str:
     text = name if isinstance(name, str) else ""
     meant = re.sub(r"[^a-z0-9._-]+", "-", text.lower()).strip("-._")[:63]
     raise PlatformError(
-        f"{name!r} is not a model name; allowed are 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit"
-        + (f"; {meant!r} would do" if meant else "")
+        f"{name!r} is not a model name; expected 1 to 63 characters from a-z 0-9 . _ -, starting with a letter or "
+        "digit" + (f"; try {meant!r}" if meant else "")
     )
 
 
@@ -66,7 +66,7 @@ def save(
     """Writes model, example, reference and manifest into `files_folder` under their hashes."""
     check_name(name)
     if ready_within_seconds is not None and not 0 < ready_within_seconds < float("inf"):
-        raise PlatformError(f"ready_within_seconds={ready_within_seconds!r} is no number of seconds above 0")
+        raise PlatformError(f"ready_within_seconds={ready_within_seconds!r} must be a positive number of seconds")
     chosen = _frameworks.choose(model, framework)
     if chosen.name == "transformers" and not isinstance(model, (str, os.PathLike)):
         model, tokenizer = _huggingface.unwrapped(model, tokenizer)
@@ -76,7 +76,7 @@ def save(
             reference_answers = _reference.answers_of(model, reference, example)
         profile = _reference.profile(reference, reference_answers, example=example)
     elif reference_answers is not None:
-        raise PlatformError("reference_answers belong to a reference; give reference= too, the inputs in training")
+        raise PlatformError("reference_answers needs the training inputs; give reference= too")
     staging = os.path.join(files_folder, ".model-" + os.urandom(8).hex())
     try:
         os.makedirs(staging, mode=0o700)
@@ -96,8 +96,8 @@ def save(
             signature, rows = _learned.signature_of(model, name)
         if signature is None and rows is None and chosen is _frameworks.PICKLE and not is_file:
             say(
-                f"model {name!r} has no example, and {type(model).__name__} does not say what it takes: it can be "
-                "deployed only if it answers a row made up for it; register it with example=, a few rows of its input"
+                f"model {name!r} has no example, and the inputs of {type(model).__name__} cannot be inferred: it can "
+                "be deployed only if it accepts a synthetic row; register it with example=, a few rows of its input"
             )
         takes_table = _signature.is_table(example) or _takes_table(signature)
         versions, needed = _frameworks.requirements_of(chosen, code, written.pop("needs", ()), takes_table)
@@ -169,7 +169,7 @@ def _inferred(model: Any, name: str, example: Any, rows: Any) -> tuple[Any, Any]
     try:
         described: dict[str, Any] = {"inputs": _signature.describe(example)}
     except Exception as error:  # an exotic input must not cost the model its registration
-        say(f"no signature: the example is not understood ({type(error).__name__}: {error})")
+        say(f"cannot infer a signature from the example ({type(error).__name__}: {error})")
         return None, rows
     predict = getattr(model, "predict", None)
     if not callable(predict):
@@ -177,12 +177,12 @@ def _inferred(model: Any, name: str, example: Any, rows: Any) -> tuple[Any, Any]
     try:
         described["outputs"] = _signature.describe(predict(example))
     except Exception as error:  # whatever a model raises that takes something else
-        told = f"model {name!r} does not answer its example ({type(error).__name__}: {error})".partition("\n")[0]
+        told = f"model {name!r} fails on its example ({type(error).__name__}: {error})".partition("\n")[0]
         learned, others = _learned.signature_of(model, name, is_quiet=True)
         if learned is not None:
-            say(f"{told}; it is registered with what it knows of its inputs itself")
+            say(f"{told}; its signature was inferred from the model instead")
             return learned, others
         # Those of some frameworks want tensors, which only their servers make of rows.
         if _learned.is_tried_at_once(model) or getattr(model, _frameworks.MARK, False):
-            say(f"{told}, so it cannot be served like this; register it with rows as its predict takes them")
+            say(f"{told}, so it cannot be served; register it with an example that its predict method accepts")
     return described, rows

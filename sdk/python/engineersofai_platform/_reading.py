@@ -75,7 +75,7 @@ class RecordedRun:
                 query = urlencode({"key": key, "max_points": max_points or MOST_POINTS})
                 series = asking.ask("GET", f"/v1/tracking/{quoted(self.id)}/metrics?{query}")
                 if max_points is None and series["count"] > len(series["points"]):
-                    say(f"{key!r} of {self.id} has {series['count']} values; these are {len(series['points'])} of them")
+                    say(f"{key!r} of {self.id} has {series['count']} values; returning {len(series['points'])} of them")
                 # The server has already left out the values that a resumed attempt superseded.
                 repeats: dict[int, int] = {}
                 for point in series["points"]:
@@ -89,7 +89,7 @@ class RecordedRun:
     def log(self) -> str:
         """What it has printed, of a run of `platform run`."""
         if not self.id.startswith("run-") or not self.id[4:].isdigit():
-            raise PlatformError(f"{self.id} has no log of its own: the platform keeps those of `platform run`")
+            raise PlatformError(f"{self.id} has no log: logs are stored only for runs started with `platform run`")
         with Asking() as asking:
             return asking.fetch(f"/v1/runs/{quoted(self.id)}/logs").decode("utf-8", "replace")
 
@@ -228,7 +228,7 @@ def runs(where: Optional[str] = None, *, order: Optional[str] = None, limit: Opt
     `order` may name several with commas between, each with `desc` behind it to have the largest first.
     """
     if limit is not None and (type(limit) is not int or limit < 1):
-        raise PlatformError(f"limit={limit!r} is not a number of runs; allowed is 1 or more")
+        raise PlatformError(f"limit={limit!r} must be a positive integer")
     return RecordedRuns(where, order, limit)
 
 

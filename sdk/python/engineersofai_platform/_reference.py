@@ -55,12 +55,13 @@ def profile(reference: Any, answers: Any = None, *, example: Any = None) -> dict
         raise
     except Exception as error:  # whatever an exotic array raises when it is read
         raise PlatformError(
-            f"the reference cannot be read ({type(error).__name__}: {error}); allowed are {ALLOWED}"
+            f"the reference cannot be read ({type(error).__name__}: {error}); expected {ALLOWED}"
         ) from error
     unwatched = [one["name"] for one in described["inputs"] if not is_watched(one)]
     if unwatched:
         say(
-            f"not watched, because they hold dates or mostly unique values: {', '.join(name or 'the input' for name in unwatched)}"
+            "these columns are not monitored for drift, because they hold dates or mostly unique values: "
+            f"{', '.join(name or 'the input' for name in unwatched)}"
         )
     return described
 
@@ -90,9 +91,9 @@ def _length(value: Any, what: str) -> int:
         count = len(value)
     else:
         given = f"an array of shape {list(shape)}" if shape is not None else type(value).__name__
-        raise PlatformError(f"{what} is {given}; allowed are {ALLOWED}")
+        raise PlatformError(f"{what} is {given}; expected {ALLOWED}")
     if count < LEAST_ROWS:
-        raise PlatformError(f"{what} has {count} rows; allowed are {ALLOWED}")
+        raise PlatformError(f"{what} has {count} rows; expected {ALLOWED}")
     return count
 
 
@@ -113,7 +114,7 @@ def _names(value: Any, what: str) -> list[str]:
         names = [str(name) for name in value.columns]
         twice = [name for name, times in Counter(names).items() if times > 1]
         if twice:
-            raise PlatformError(f"{what} has several columns {twice[0]!r}; give each a name of its own")
+            raise PlatformError(f"{what} has several columns {twice[0]!r}; give each a unique name")
         return names
     shape = getattr(value, "shape", None)
     if shape is not None:
@@ -134,21 +135,21 @@ def _fitting(reference: Any, example: Any) -> list[str]:
         missing = [name for name in wanted if name not in given]
         if missing:
             raise PlatformError(
-                f"reference lacks {', '.join(missing)}; allowed is a table with the columns of the example: "
+                f"reference lacks {', '.join(missing)}; expected a table with the columns of the example: "
                 + ", ".join(wanted)
             )
         return wanted
     if len(wanted) != len(given):
         raise PlatformError(
-            f"each row of the reference has {len(given)} values, and of the example {len(wanted)}; give what the "
-            "model takes, without what it learns to answer"
+            f"each row of the reference has {len(given)} values, but the example has {len(wanted)}; pass only the "
+            "model's inputs, without the target"
         )
     return given
 
 
 def _described(value: Any, names: list[str], what: str) -> list[dict[str, Any]]:
     if len(names) > MOST_COLUMNS:
-        say(f"the first {MOST_COLUMNS} of {len(names)} columns of {what} are watched")
+        say(f"only the first {MOST_COLUMNS} of {len(names)} columns of {what} are monitored for drift")
         names = names[:MOST_COLUMNS]
     taken = _taken(value, _chosen(_length(value, what)))
     if _is_table(value):

@@ -116,8 +116,8 @@ def _lines(name: str, distribution: metadata.Distribution, is_stable: bool) -> l
     origin = _origin(distribution)
     if _is_of_this_machine(origin):
         say(
-            f"{name} was installed from this machine and is not all Python, so no index has it; "
-            "a served model will lack it"
+            f"{name} was installed from a local path and is not pure Python, so it cannot be bundled or installed "
+            "from an index; it will be missing when the model is served"
         )
         return []
     if "url" in origin:

@@ -149,7 +149,7 @@ class Run:
             fields: dict[str, Any] = {}
             if is_restorable:
                 if paths and not 0 < len(files) <= _checkpoints.MAX_FILES:
-                    raise OSError(f"it has {len(files)} files; allowed are 1 to {_checkpoints.MAX_FILES}")
+                    raise OSError(f"it has {len(files)} files; expected 1 to {_checkpoints.MAX_FILES}")
                 fields["shard"] = _checkpoints.sequence.shard(paths, files, step, shards, saved_us)
                 fields["shard"]["next_steps"] = self._recorder.next_steps()
             self._record_now("checkpoint", at_us=saved_us, step=step, **fields)
@@ -198,7 +198,7 @@ class Run:
             save()
             self._record_now("checkpoint", at_us=begun_us, step=None)
         except Exception as error:
-            say(f"the work was not saved before the stop: {type(error).__name__}: {error}")
+            say(f"the before_stop callback failed: {type(error).__name__}: {error}")
         _stopping.saved()
 
     def log_params(self, params: Mapping[str, Any]) -> None:
@@ -300,8 +300,8 @@ class Run:
             address, size = store_file(self._recorder.journal.files_folder, file)
         except OSError as error:
             say(
-                f"artifact {relative!r} waits: cannot copy {file} to {self._engine.spool} ({reason(error)}); "
-                "free some space",
+                f"artifact {relative!r} will be retried: cannot copy {file} to {self._engine.spool} "
+                f"({reason(error)}); free some space",
                 once=("artifact", relative),
             )
             return False
@@ -385,7 +385,7 @@ class Run:
         return sequence
 
     def _say_closed(self) -> None:
-        say(f"run {self.id} is closed; what is logged after its end is left out", once=("closed", self.id))
+        say(f"run {self.id} is closed; further logging is ignored", once=("closed", self.id))
 
     # Life and end.
 
@@ -432,7 +432,7 @@ class Run:
     def close(self, status: str = "finished", error: Optional[str] = None) -> None:
         """Ends the run as `finished` or `failed`, and waits a bounded time for delivery."""
         if status not in ("finished", "failed"):
-            raise PlatformError(f"{status!r} is not a status; allowed are finished and failed")
+            raise PlatformError(f"{status!r} is not a status; expected finished and failed")
         with _process.lock:
             if self._closed or self._is_lent:
                 return
@@ -509,7 +509,7 @@ def _clean_step(step: Any) -> Optional[int]:
 
     cleaned = clean_step(step)
     if cleaned is None:
-        say(f"step {step!r} is not a whole number; counting steps by key instead", once="step")
+        say(f"step {step!r} is not an integer; using each metric's next step instead", once="step")
     return cleaned
 
 

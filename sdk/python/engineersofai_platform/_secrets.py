@@ -18,8 +18,8 @@ def secret(name: str) -> str:
         value = os.environ.get(name)
         if value is None:
             raise PlatformError(
-                f"secret {name!r} is not here: ask for it with `platform run --secret {name}`, "
-                "or set the environment variable of that name where the platform is not"
+                f"secret {name!r} is not set; request it with `platform run --secret {name}`, or set an environment "
+                "variable of that name when running locally"
             )
         return value
     try:
@@ -30,7 +30,7 @@ def secret(name: str) -> str:
     except FileNotFoundError:
         known = ", ".join(sorted(os.listdir(folder))) if os.path.isdir(folder) else ""
         raise PlatformError(
-            f"this run has not asked for secret {name!r}; it has {known or 'none'}: add `--secret {name}`"
+            f"this run did not request the secret {name!r}; it has {known or 'none'}: add `--secret {name}`"
         ) from None
     except OSError as error:
         raise PlatformError(f"secret {name!r} cannot be read: {reason(error)}") from error

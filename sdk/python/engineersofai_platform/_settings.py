@@ -41,8 +41,7 @@ def usable_spool_folder() -> str:
         except OSError:
             return spool
         say(
-            f"cannot write to {spool} ({reason(error)}); recording to {other}; "
-            "set PLATFORM_SPOOL to a folder that can be written",
+            f"cannot write to {spool} ({reason(error)}); recording to {other}; set PLATFORM_SPOOL to a writable folder",
             once="spool",
         )
         return other
@@ -167,6 +166,5 @@ def check_run(run: str) -> str:
     if isinstance(run, str) and re.fullmatch(r"(run-\d+|dev-[0-9a-f]{8}|local-[0-9A-Za-z]{26})(\.[0-9a-f]{8})?", run):
         return run
     raise PlatformError(
-        f"{run!r} is not a run id; allowed are ids such as run-17, run-17.0a1b2c3d and local-… as "
-        "`platform runs list` shows them"
+        f"{run!r} is not a run id; expected an id from `platform runs list`, such as run-17, run-17.0a1b2c3d or local-…"
     )

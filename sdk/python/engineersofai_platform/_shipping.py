@@ -103,7 +103,7 @@ class Shipment:
         reached = max(self.watermark, self._reached)
         for at, (place, line, parsed) in enumerate(numbered):
             if parsed is None:
-                self._tell(path, place, f"it has no sequence: {line[:60]!r}")
+                self._tell(path, place, f"it has no sequence number: {line[:60]!r}")
                 continue
             sequence, kind = parsed
             if sequence <= reached:
@@ -123,7 +123,7 @@ class Shipment:
                 why = f"records {reached + 1} to {sequence - 1} are not in the journal"
                 lines.append((sequence - 1, "lost", _lost(reached + 1, sequence - 1, why)))
             if len(line) > LONGEST_LINE_BYTES:
-                why = f"the record has {len(line)} bytes, at most {LONGEST_LINE_BYTES}; log it in parts"
+                why = f"the record has {len(line)} bytes, and the limit is {LONGEST_LINE_BYTES}; log it in parts"
                 kind, line = "lost", _lost(sequence, sequence, why)
             lines.append((sequence, kind, line))
             reached = sequence
@@ -222,9 +222,9 @@ class Shipment:
                 if refusal.status in (401, 403):
                     raise
                 # A record of what is lost stands in its place, and must not block those behind it.
-                return f"the bytes of {entry.get('path')!r} were refused: {refusal.message}"
+                return f"the upload of {entry.get('path')!r} was rejected: {refusal.message}"
             except FileNotFoundError:
-                say(f"run {self.run}: the bytes of {entry.get('path')!r} are no longer in the spool")
+                say(f"run {self.run}: the file {entry.get('path')!r} is no longer in the spool")
         return None
 
     def _taken(self, client: Client, lines: list[tuple[int, str, bytes]], answer: dict[str, Any]) -> None:
@@ -237,7 +237,7 @@ class Shipment:
                 self.results[sequence] = result
                 if result.get("error"):
                     self.refused += 1
-                    say(f"run {self.run}: record {sequence} was not taken: {result['error']}")
+                    say(f"run {self.run}: record {sequence} was rejected: {result['error']}")
         for sequence, kind, line in lines:
             if kind == "model" and sequence <= reached and sequence not in self.results:
                 found = self._version_of(client, sequence, line)

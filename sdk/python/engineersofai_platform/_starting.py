@@ -83,7 +83,7 @@ def training_run(
             identity = _settings.check_run(resume)
             if _settings.agent_sends() and identity.split(".")[0] != inside:
                 raise PlatformError(
-                    f"cannot resume {identity!r} inside platform run {inside!r}; allowed are {inside!r} and its "
+                    f"cannot resume {identity!r} inside platform run {inside!r}; expected {inside!r} or one of its "
                     "nested runs; resume other runs from a laptop or notebook"
                 )
             if identity == inside:

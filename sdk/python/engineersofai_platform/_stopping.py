@@ -61,7 +61,10 @@ def listen() -> None:
         for number in numbers:
             _before[number] = signal.signal(number, _hear)
     except ValueError:
-        say("a stop cannot be held back from here: ask for it in the main thread first", once="listen")
+        say(
+            "cannot handle stop signals in this thread; call should_checkpoint or before_stop in the main thread first",
+            once="listen",
+        )
 
 
 def _hold_back() -> None:

@@ -59,7 +59,7 @@ def sweep(
 
     arguments = [program(), "run", "--detach", "--json", "--folder", os.fspath(folder)]
     if not parameters:
-        raise PlatformError('a sweep without parameters is one run; allowed is a mapping such as {"lr": [0.1, 0.01]}')
+        raise PlatformError('a sweep needs parameters; pass a mapping such as {"lr": [0.1, 0.01]}')
     for name, values in parameters.items():
         arguments += ["--sweep", f"{name}={_values(name, values)}"]
     if samples is not None:
@@ -67,7 +67,7 @@ def sweep(
         if seed is not None:
             arguments += ["--seed", str(seed)]
     elif seed is not None:
-        raise PlatformError("a grid draws nothing, so a seed has no use; allowed with samples=N")
+        raise PlatformError("seed applies only to random sweeps; pass samples=N too")
     if priority is not None:
         arguments += ["--priority", str(priority)]
     if pool is not None:
@@ -77,9 +77,7 @@ def sweep(
     for key, value in (tags or {}).items():
         arguments += ["--tag", f"{key}={value}"]
     if isinstance(command, str) or not command:
-        raise PlatformError(
-            f'command {command!r} is not a list of words; allowed is one such as ["train.py", "--fast"]'
-        )
+        raise PlatformError(f'command {command!r} must be a non-empty list such as ["train.py", "--fast"]')
     # Behind `--`, flags that the platform has as well are the script's.
     arguments += [*options, "--", *command]
     ended = subprocess.run(arguments, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
@@ -97,7 +95,7 @@ def program() -> str:
     found = os.environ.get("PLATFORM_BINARY") or shutil.which("platform")
     if not found:
         raise PlatformError(
-            "the program `platform` is not on PATH, and runs are submitted with it; set PLATFORM_BINARY to where it is"
+            "submitting runs needs the `platform` program, which is not on PATH; set PLATFORM_BINARY to its path"
         )
     return found
 
@@ -113,10 +111,10 @@ def _values(name: str, values: Union[str, Iterable[Any]]) -> str:
             text = str(value)
         if not text or "," in text or ".." in text:
             raise PlatformError(
-                f"value {value!r} of parameter {name!r} cannot be swept; allowed is what is not empty and holds "
-                "neither ',' nor '..'"
+                f"value {value!r} of parameter {name!r} cannot be swept; values must not be empty or contain ',' or "
+                "'..'"
             )
         texts.append(text)
     if not texts:
-        raise PlatformError(f"parameter {name!r} has no values; allowed is at least one")
+        raise PlatformError(f"parameter {name!r} has no values; expected at least one")
     return ",".join(texts)

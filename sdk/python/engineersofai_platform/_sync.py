@@ -46,7 +46,7 @@ def sync(spool: str) -> int:
                 if refusal.status == 401:
                     raise
                 # The other runs of the spool may fare better.
-                say(f"run {shipment.run}: {server.url} refused its records ({refusal.message})")
+                say(f"run {shipment.run}: {server.url} rejected its records ({refusal.message})")
                 refused += 1
                 ended = False
             refused += shipment.refused
@@ -54,10 +54,10 @@ def sync(spool: str) -> int:
             if ended:
                 shipment.clear()
     except Unreachable as error:
-        say(f"{server.url} does not answer ({error}); nothing is lost, run `platform sync` again later")
+        say(f"{server.url} is unreachable ({error}); nothing is lost, run `platform sync` again later")
         return UNAVAILABLE
     except Refused as refusal:
-        say(f"{server.url} refused the token ({refusal.message}); run `platform login`")
+        say(f"{server.url} rejected the token ({refusal.message}); run `platform login`")
         return UNAUTHENTICATED
     finally:
         if client is not None:

@@ -62,7 +62,7 @@ def integer(minimum: int, maximum: float = math.inf) -> Setting:
         _require(minimum <= value <= maximum)
         return value
 
-    return Setting(f"a whole number from {minimum}" + (f" to {maximum}" if maximum < math.inf else ""), convert)
+    return Setting(f"an integer from {minimum}" + (f" to {maximum}" if maximum < math.inf else ""), convert)
 
 
 def number(above: float, below: float) -> Setting:
@@ -76,12 +76,12 @@ def number(above: float, below: float) -> Setting:
     return Setting(f"a number above {above} and below {below}", convert)
 
 
-TEXT = Setting("a text", _text)
-OPTIONAL_TEXT = Setting("a text or null", lambda node: None if _is_null(node) or not node.value else _text(node))
+TEXT = Setting("a string", _text)
+OPTIONAL_TEXT = Setting("a string or null", lambda node: None if _is_null(node) or not node.value else _text(node))
 TEXT_LIST = Setting("a list such as [a, b]", lambda node: list(map(_text, _children(node, "sequence"))))
 TEXT_MAPPING = Setting("a mapping such as {zip: text}, with each key once", _mapping)
 BOOLEAN = Setting("true or false", _boolean)
-MODEL_NAME = Setting("a model name: 1 to 63 of a-z 0-9 . _ -", lambda node: check_name(_text(node)))
+MODEL_NAME = Setting("a model name: 1 to 63 characters from a-z 0-9 . _ -", lambda node: check_name(_text(node)))
 SEED = integer(0, 2**32 - 1)
 
 

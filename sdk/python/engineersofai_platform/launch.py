@@ -46,7 +46,7 @@ class Topology(NamedTuple):
 def _number(variable: str, default: int) -> int:
     value = os.environ.get(variable, str(default))
     if not value.isdecimal() or int(value) < default:
-        raise PlatformError(f"{variable} is {value!r}; --launcher needs a whole number of at least {default}")
+        raise PlatformError(f"{variable} is {value!r}; --launcher needs an integer of at least {default}")
     return int(value)
 
 

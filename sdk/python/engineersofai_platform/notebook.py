@@ -83,7 +83,7 @@ def _execute(notebook: Any, path: str, kernel: Optional[str]) -> int:
         sys.stderr.write(text if sys.stderr.isatty() else re.sub(r"\x1b\[[0-9;]*m", "", text))
         return 1
     except DeadKernelError:
-        say("the kernel died while a cell ran; the usual cause is memory")
+        say("the kernel died while running a cell; it may have run out of memory")
         return 1
     except NoSuchKernel:
         say(f"kernel {named!r} is not installed; pip install ipykernel")
@@ -157,7 +157,7 @@ def record(path: str) -> None:
     try:
         address, size = store_file(recorder.journal.files_folder, path)
     except OSError as error:
-        say(f"cannot keep {path} as an artifact ({reason(error)})")
+        say(f"cannot save {path} as an artifact ({reason(error)})")
         return
     engine.add(recorder)
     name = re.sub(r"^.*/", "", path.replace(os.sep, "/"))

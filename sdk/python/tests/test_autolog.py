@@ -67,7 +67,7 @@ def test_a_hook_that_fails_costs_nothing_but_its_own_records(script, store, onli
         """,
         **online,
     )
-    assert err.count("autolog left something out (ZeroDivisionError: division by zero)") == 1
+    assert err.count("autolog skipped some values after an error (ZeroDivisionError: division by zero)") == 1
     assert store.runs() == []
 
 

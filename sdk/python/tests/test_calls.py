@@ -128,7 +128,7 @@ def test_a_model_that_hangs_takes_no_more_requests_and_one_that_is_only_busy_doe
     serving.under_way = HANGS_FROM + 1
     assert serving.ready() is serving.model
     serving.calls.ended -= 60
-    with pytest.raises(Unavailable, match=f"{HANGS_FROM + 1} requests wait, and none was answered for 60 s"):
+    with pytest.raises(Unavailable, match=f"{HANGS_FROM + 1} requests are queued, and none has completed for 60 s"):
         serving.ready()
     serving.under_way = 1
     assert serving.ready() is serving.model, "a long answer may be all that it has to do"

@@ -64,8 +64,8 @@ def test_a_sound_model_passes_and_its_figures_are_recorded(tried, tmp_path, stor
     )
     code, lines = tried(SOUND, outputs={"kind": "tensor", "dtype": "int64", "shape": [-1]}, **online)
     assert code == 0 and lines[-1] == "passed", tried.said
-    assert "answers its example with whole numbers of shape [2], as its signature says" in lines
-    assert "the same input gives the same answer" in lines
+    assert "answers its example with integers of shape [2], which matches its signature" in lines
+    assert "the same input gives the same output" in lines
     assert "1 of 1 tests passed, 1 skipped" in lines
     series = store.series()
     keys = {"load_seconds", "latency_p50_ms", "latency_p99_ms", "memory_mib", "tests_passed", "tests_total"}
@@ -76,7 +76,7 @@ def test_a_sound_model_passes_and_its_figures_are_recorded(tried, tmp_path, stor
 def test_a_model_without_example_is_tried_with_a_row_made_up_for_it(tried):
     code, lines = tried(SOUND, example=None)
     assert code == 0, tried.said
-    assert "answers a row made up for it, as it was registered without an example, with numbers of shape [1]" in lines
+    assert "answers a synthetic row (no example was registered) with numbers of shape [1]" in lines
     assert any(line.startswith("no tests") for line in lines)
 
 
@@ -91,16 +91,16 @@ def test_a_model_that_nobody_can_try_is_refused_with_what_to_do(tried):
     ("code", "told"),
     [
         ("import sys\nsys.exit(0)", "failed: the model cannot be loaded: SystemExit: 0"),
-        ("import os\nos._exit(0)", "failed: the model's process ended with exit code 0 while it was loaded"),
+        ("import os\nos._exit(0)", "failed: the model's process ended with exit code 0 while loading"),
         (
             "import os, signal\nos.kill(os.getpid(), signal.SIGKILL)",
-            "failed: the model's process was killed (SIGKILL; most likely memory ran out) while it was loaded",
+            "failed: the model's process was killed (SIGKILL; most likely memory ran out) while loading",
         ),
-        ("import ctypes\nctypes.string_at(0)", "failed: the model's process crashed (SIGSEGV) while it was loaded"),
+        ("import ctypes\nctypes.string_at(0)", "failed: the model's process crashed (SIGSEGV) while loading"),
         # Native code that never returns and lets no other thread run.
         (
             "import re\nre.match('(a+)+$', 'a' * 64 + 'b')",
-            "failed: the time until the model is ready (given more than 3 s, allowed 3 s)",
+            "failed: the model took too long to load (given more than 3 s, allowed 3 s)",
         ),
     ],
 )
@@ -113,9 +113,9 @@ def test_a_model_that_ends_or_holds_its_process_while_it_is_loaded_is_told_of(tr
 @pytest.mark.parametrize(
     ("bomb", "told"),
     [
-        ((os._exit, (0,)), "the model's process ended with exit code 0 while it was loaded"),
+        ((os._exit, (0,)), "the model's process ended with exit code 0 while loading"),
         ((bytearray, (1 << 60,)), "the model cannot be loaded: MemoryError"),
-        ((str, ("owned",)), "module.pt holds no model but str; save the model itself: "),
+        ((str, ("owned",)), "module.pt contains str, not a model; save the model itself: "),
     ],
 )
 @pytest.mark.system
@@ -165,7 +165,7 @@ class Model:
     assert code == 1 and lines[-1].endswith("under load: the model failed on this input: ValueError: tired")
     code, lines = tried(third.format("pass"), outputs={"kind": "tensor", "dtype": "float64", "shape": [-1]})
     told = "given text of shape [2], allowed float64 of shape [-1]"
-    assert (code, lines[-1]) == (1, f"failed: the answer to the model's example ({told})")
+    assert (code, lines[-1]) == (1, f"failed: the output does not match the signature ({told})")
 
 
 def test_memory_that_grows_with_each_request_fails_it(tried):
@@ -180,14 +180,14 @@ def test_memory_that_a_model_gives_back_counts(tried, store, online):
     needs = SOUND.replace("        return", "        work = bytearray(100 << 20)\n        return")
     code, lines = tried(needs, **online)
     assert code == 0, tried.said
-    assert any(" requests at once: " in line for line in lines), lines
+    assert any(" concurrent requests failed: " in line for line in lines), lines
     (((_, memory_mib),),) = [values for name, values in store.series().items() if name == "memory_mib"]
     assert memory_mib > 100
 
 
 def test_a_limit_that_is_passed_fails_it_with_both_figures(tried):
     code, lines = tried(SOUND, "--latency-p99-ms", "0.001")
-    assert code == 1 and lines[-1].startswith("failed: the latency p99 (given ")
+    assert code == 1 and lines[-1].startswith("failed: the p99 latency is too high (given ")
     assert lines[-1].endswith(" ms, allowed 0.001 ms)")
     code, lines = tried(SOUND, "--memory-mib", "1", example=None)
     assert code == 1 and lines[-1].endswith(" MiB, allowed 1 MiB)")
@@ -205,9 +205,9 @@ class Recorded:
     ("body", "passed", "told"),
     [
         ("self.assertTrue(True)", 2, None),
-        ("self.fail('no')", 1, r"tests that fail \(given 1, allowed 0\)"),
-        ("os.abort()", 0, r"the process of the tests crashed \(SIGABRT\)"),
-        ("time.sleep(3600)", 0, r"the time of the tests \(given more than 1 s, allowed 1 s\)"),
+        ("self.fail('no')", 1, r"failing tests \(given 1, allowed 0\)"),
+        ("os.abort()", 0, r"the test process crashed \(SIGABRT\)"),
+        ("time.sleep(3600)", 0, r"the tests timed out \(given more than 1 s, allowed 1 s\)"),
     ],
 )
 def test_the_tests_of_the_project_are_run_and_counted(tmp_path, monkeypatch, has_pytest, body, passed, told):

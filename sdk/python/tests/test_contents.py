@@ -41,9 +41,9 @@ def test_text_tables_and_dictionaries_are_kept_as_files(script, store, online):
     assert files == {"words.csv": b"word,count\na,1\nb,2\n"}
     told = [
         "log_dict skipped 'config.yaml': YAML needs PyYAML: pip install pyyaml, or give a name that ends with .json",
-        "log_table skipped 'uneven.json': a dictionary of columns needs a list for each, all of one length",
-        "log_text skipped '../up.txt': artifact name '../up.txt' leaves the folder of the run",
-        "log_figure skipped 'number.png': int is no figure",
+        "log_table skipped 'uneven.json': the columns must be lists of equal length",
+        "log_text skipped '../up.txt': artifact name '../up.txt' is outside the run's folder",
+        "log_figure skipped 'number.png': int is not a figure",
         "log_image skipped 'gone.png': no file 'gone.png' in ",
     ]
     assert all(err.count(line) == 1 for line in told), err

@@ -112,13 +112,13 @@ def test_a_dead_server_is_said_once_and_never_waited_for(script, store, online):
         PLATFORM_DRAIN_SECONDS=3600,
         **online,
     )
-    assert err.count("does not answer") == 1
+    assert err.count("is unreachable") == 1
     assert err.count("engineersofai_platform sync") == 3
 
 
 def test_a_wrong_token_is_said_once_and_the_run_goes_on_offline(script, store, online):
     _, err = script(POINTS.format(count=10), **{**online, "PLATFORM_TOKEN": "wrong"})
-    assert err.count("refused the token") == 1 and "platform login" in err
+    assert err.count("rejected the token") == 1 and "platform login" in err
     assert (
         script.module("engineersofai_platform", "sync", PLATFORM_URL=store.url, PLATFORM_TOKEN="wrong").returncode == 3
     )
@@ -196,7 +196,7 @@ def test_a_run_that_is_refused_does_not_hold_up_the_others(script, store, online
         + POINTS.format(count=10).replace("\n", "\n        "),
         **online,
     )
-    assert err.count("refused its records") == 1 and numbers(store) == list(range(10))
+    assert err.count("rejected its records") == 1 and numbers(store) == list(range(10))
     result = script.sync(store)
     assert result.returncode == 1 and foreign in result.stderr
     assert any(path.startswith(foreign) for path in script.leftovers())
@@ -425,7 +425,7 @@ def test_what_can_never_be_sent_is_told_of_and_everything_behind_it_arrives(scri
     assert kinds == ["open", "lost", "artifact", "lost", "tags", "close"]
     assert [record["s"] for record in store.records()] == [1, 2, 3, 4, 5, 6]
     assert good in store.blobs and damaged not in store.blobs
-    for told in ("no sequence: b'garbage'", "'damaged' were refused", "records 4 to 4", "sequence 900"):
+    for told in ("no sequence number: b'garbage'", "'damaged' was rejected", "records 4 to 4", "sequence 900"):
         assert result.stderr.count(told) == 1, (told, result.stderr)
 
 

@@ -61,7 +61,7 @@ def test_a_model_registered_just_now_is_deployed_by_the_version_that_it_got(scri
         ([release("awaiting-approval", settled=True)], "`platform approvals approve churn/v3`"),
         ([release("promoting", settled=True, paused=True)], "churn/v3 is promoting and paused"),
         ([release("starting"), release("retired", settled=True)], "churn/v3 is retired"),
-        ([release("starting", detail="no GPU is free")], "churn/v3 is not there after 0.1 s: no GPU is free"),
+        ([release("starting", detail="no GPU is free")], "churn/v3 is not ready after 0.1 s: no GPU is free"),
         (
             [{"code": "invalid", "message": "4 GPUs a replica are too many", "allowed": "at most 2"}],
             "4 GPUs a replica are too many; allowed: at most 2",

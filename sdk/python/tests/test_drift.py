@@ -69,16 +69,16 @@ def test_tables_arrays_and_rows_are_understood_alike():
 def test_what_cannot_be_a_reference_is_refused_with_what_can():
     table = pandas.DataFrame({"a": range(200)})
     for given, example, words in [
-        (7, None, "reference is int; allowed are a DataFrame"),
-        ({"a": [1]}, None, "reference is dict; allowed are"),
-        ([[1.0]] * 99, None, "reference has 99 rows; allowed are"),
+        (7, None, "reference is int; expected a DataFrame"),
+        ({"a": [1]}, None, "reference is dict; expected"),
+        ([[1.0]] * 99, None, "reference has 99 rows; expected"),
         (numpy.zeros((200, 28, 28)), None, r"an array of shape \[200, 28, 28\]"),
         (
             table,
             pandas.DataFrame({"b": [1]}),
-            "reference lacks b; allowed is a table with the columns of the example: b",
+            "reference lacks b; expected a table with the columns of the example: b",
         ),
-        (numpy.zeros((200, 3)), [[1.0, 2.0]], "has 3 values, and of the example 2"),
+        (numpy.zeros((200, 3)), [[1.0, 2.0]], "has 3 values, but the example has 2"),
         (pandas.concat([table, table], axis=1), None, "several columns 'a'"),
     ]:
         with pytest.raises(PlatformError, match=words):
@@ -174,7 +174,7 @@ def test_a_replica_tells_its_run_prometheus_and_its_log_which_column_has_moved(i
     assert by_column["answer"] > drift.MOVED, "and so has what it answers"
     server.process.terminate()
     _, said = server.end()
-    assert said.count("column income has moved: ") == 1 and "column age" not in said
+    assert said.count("column income has drifted: ") == 1 and "column age" not in said
     records = [json.loads(line) for path in spool.rglob("*.ndjson") for line in path.read_text().splitlines()]
     points = {
         record["keys"][point[0]]: point[3]

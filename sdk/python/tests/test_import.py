@@ -146,7 +146,7 @@ def test_what_the_platform_refuses_is_named_and_takes_nothing_with_it(source, mo
     source.add_run("2" * 32).info.run_name = "refused"
     work = start(source, platform, monkeypatch)
     reasons = " ".join(work.tally.reasons)
-    assert "'b*' of its params" in reasons and f"run refused ({'2' * 32}): run_name" in reasons
+    assert "'b*' in its params" in reasons and f"run refused ({'2' * 32}): run_name" in reasons
     there = next(one for one in platform.runs.values() if one["tags"]["platform.import.origin"] == "e" * 32)
     assert there["params"] == {"a": "1", "c": "3"}
     rows = {kind: (here, there) for kind, here, there in compared(work.counts, work.platform)}
@@ -158,8 +158,8 @@ def test_sources_that_are_not_there_are_refused_and_not_created(tmp_path, monkey
     (tmp_path / "project" / "mlruns").mkdir(parents=True)
     for given, said in [
         ("./mlruns", "there is no folder"),
-        ("sqlite:///mlflow.db", "names no file"),
-        ("project", "type project/mlruns"),
+        ("sqlite:///mlflow.db", "does not exist"),
+        ("project", "did you mean project/mlruns"),
     ]:
         with pytest.raises(PlatformError, match=said):
             check(given)

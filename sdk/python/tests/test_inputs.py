@@ -63,7 +63,7 @@ def test_whole_numbers_of_an_example_are_no_rule_for_a_model_that_computes_with_
     table = taken.build([taken.read([{"age": 25.5, "rooms": 3}]), taken.read([{"age": None, "rooms": 4.0}])])
     assert table["age"].isna().tolist() == [False, True] and table["age"][0] == 25.5
     assert table["rooms"].tolist() == [3, 4] and table["rooms"].dtype == "int64"
-    for given, told in [(25.5, "25.5; it must be a whole number"), (None, "null; it must be a number")]:
+    for given, told in [(25.5, "25.5; it must be an integer"), (None, "null; it must be a number")]:
         with pytest.raises(inputs.Refused, match=told):
             inputs.Inputs(described).read([{"age": given, "rooms": 3}])
 
@@ -152,7 +152,7 @@ def test_rows_come_in_every_form_that_clients_write():
         *(split, {"dataframe_split": split}, {"columns": {"age": [25, 70], "town": ["ulm", "bern"]}}),
     ):
         assert [list(row.values()) for row in inputs.rows_of(body)] == rows
-    with pytest.raises(inputs.Refused, match="a value for every one of columns"):
+    with pytest.raises(inputs.Refused, match="one value per column"):
         inputs.rows_of({"columns": ["age", "town"], "data": [[25]]})
 
 
@@ -187,7 +187,7 @@ def test_columns_of_which_nothing_is_known_are_found_by_trying(capsys):
     assert list(Fitted().predict(taken)) == [3, 1]
     Fitted.predict = lambda self, table: 1 / 0
     assert _learned.signature_of(Fitted(), "churn") == (None, None)
-    assert "does not say itself what it takes (ZeroDivisionError: " in capsys.readouterr().err
+    assert "has no known input signature (ZeroDivisionError: " in capsys.readouterr().err
 
 
 def test_categories_that_nobody_can_place_are_not_guessed():

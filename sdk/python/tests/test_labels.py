@@ -19,7 +19,8 @@ def test_the_live_accuracy_is_that_of_the_latest_rows_however_classes_are_writte
 
 
 @pytest.mark.parametrize(
-    ("given", "words"), [([1], "2 rows and 1 labels"), ([1, None], "None is no label"), (["yes", "no"], "no label is")]
+    ("given", "words"),
+    [([1], "2 rows and 1 labels"), ([1, None], "None is not a valid label"), (["yes", "no"], "no label is")],
 )
 def test_labels_that_cannot_be_compared_are_refused(given, words):
     with pytest.raises(Refused, match=words):

@@ -72,7 +72,7 @@ def test_code_of_somebody_else_runs_only_for_who_trusts_them(script, store, onli
         **online,
     )
     assert out.splitlines() == [
-        "adds v2 of ada is saved in a way that runs code when it is loaded; if you would run their code, say so: "
+        "adds v2 of ada can run code when it is loaded; if you trust that user, call "
         "platform.load_model(..., trusted=True)",
         "[13]",
     ]

@@ -151,8 +151,8 @@ def test_a_saved_file_is_registered_as_it_is(script, store, online):
     [
         ("model = object()", "", "mark its class with @platform.model"),
         ("model = None", "", "NoneType"),
-        ("model = dict", 'framework="caffe"', "framework='caffe' is not known; allowed are"),
-        ("model = 'weights.onnx'", "", "say what it holds with framework="),
+        ("model = dict", 'framework="caffe"', "framework='caffe' is unknown; expected one of"),
+        ("model = 'weights.onnx'", "", "name its framework with framework="),
         ("model = 'gone.onnx'", 'framework="onnx"', "no file or folder 'gone.onnx'"),
         (
             "sys.modules['cloudpickle'] = None  # It can save lambdas.\nmodel = lambda: 1",
@@ -190,7 +190,7 @@ model = Module()
 @pytest.mark.parametrize("name", ["", "Upper", "-first", "a/b", "a" * 64])
 def test_a_model_name_outside_the_grammar_is_refused(script, name):
     _, err = script(f"platform.training_run().register_model(1, {name!r}, framework='pickle')", fails=True)
-    assert "is not a model name; allowed are" in err
+    assert "is not a model name; expected" in err
 
 
 def test_offline_a_model_is_pending_and_gets_its_version_by_sync(script, store):

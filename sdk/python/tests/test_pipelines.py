@@ -62,7 +62,7 @@ def test_without_a_platform_a_pipeline_is_ordinary_python(script):
 
 @pytest.mark.parametrize(
     ("options", "words"),
-    [({"gpu": 1}, "no option 'gpu'"), ({"gpus": 1.5}, "a part of one GPU"), ({"memory": 16}, '"16G"')],
+    [({"gpu": 1}, "no option 'gpu'"), ({"gpus": 1.5}, "a fraction of one GPU"), ({"memory": 16}, '"16G"')],
 )
 def test_a_wrong_option_of_a_step_is_refused_where_it_is_written(options, words):
     with pytest.raises(platform.PlatformError, match=words):
@@ -213,7 +213,7 @@ def test_a_parameter_is_parsed_by_its_type(declared, text, value):
 
 @pytest.mark.parametrize(("default", "text"), [(True, "maybe"), (True, ""), (0.1, "0,5"), (1, "ten"), (["a"], "a,b")])
 def test_a_parameter_that_does_not_fit_its_type_is_rejected(default, text):
-    with pytest.raises(platform.PlatformError, match=f"--param x={text} is not valid; allowed is"):
+    with pytest.raises(platform.PlatformError, match=f"--param x={text} is not valid; expected"):
         parameters.parse(text, parameter(default=default))
 
 
@@ -230,7 +230,7 @@ def test_a_step_in_another_module_gets_what_the_script_assigns_there(script):
 
 
 def test_a_literal_parameter_takes_only_its_choices():
-    with pytest.raises(platform.PlatformError, match="allowed are 1, 2"):
+    with pytest.raises(platform.PlatformError, match="expected one of 1, 2"):
         parameters.parse("7", parameter(annotation=typing.Literal["1", "2"]))
 
 

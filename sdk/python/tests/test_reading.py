@@ -87,9 +87,9 @@ def test_a_run_is_read_with_its_series_files_and_log(script, store, online, trai
         "['accuracy', 'odd', 'step', 'time', 'val_loss']]",
         "2",
         "Artifact('notes/first.txt', 9 bytes) as it was here/notes/first.txt as it was",
-        f"{trained['trial 4']} has no log of its own: the platform keeps those of `platform run`",
+        f"{trained['trial 4']} has no log: logs are stored only for runs started with `platform run`",
         "/v1/tracking/run-99 does not exist",
-        "limit=0 is not a number of runs; allowed is 1 or more",
+        "limit=0 must be a positive integer",
         "where='?' is not understood; allowed: what is known",
         "epoch 1",
         "",
@@ -150,8 +150,8 @@ def test_a_file_that_arrives_damaged_is_not_kept(script, store, online, trained)
         **online,
     )
     assert out.splitlines() == [
-        "notes/first.txt arrived damaged; read it again",
-        "notes/first.txt arrived damaged 3 times; nothing of it was kept",
+        "notes/first.txt failed its checksum; try again",
+        "notes/first.txt arrived damaged 3 times; the download was discarded",
         "[]",
     ]
 

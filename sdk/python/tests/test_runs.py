@@ -337,7 +337,7 @@ def test_artifacts_are_kept_as_they_were_when_logged(script, store, online):
 @pytest.mark.parametrize("name", ["../up", "/root", "a/../../b", ""])
 def test_an_artifact_name_that_leaves_the_folder_is_refused(script, name):
     _, err = script(f"platform.training_run().log_artifact(__file__, {name!r})", fails=True)
-    assert "leaves the folder" in err
+    assert "is outside the run's folder" in err
 
 
 def test_a_missing_artifact_names_the_path(script):

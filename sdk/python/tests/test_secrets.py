@@ -21,8 +21,8 @@ def test_a_run_reads_what_it_has_asked_for_and_nothing_beside_it(script, tmp_pat
     told = script(code, PLATFORM_SECRETS=str(folder), S3_KEY="from outside")[0].splitlines()
     assert told == [
         "'hf_1\\r\\n'",
-        "this run has not asked for secret 'S3_KEY'; it has HF_TOKEN: add `--secret S3_KEY`",
-        "this run has not asked for secret '../OTHER'; it has HF_TOKEN: add `--secret ../OTHER`",
+        "this run did not request the secret 'S3_KEY'; it has HF_TOKEN: add `--secret S3_KEY`",
+        "this run did not request the secret '../OTHER'; it has HF_TOKEN: add `--secret ../OTHER`",
     ]
 
 

@@ -64,16 +64,16 @@ def test_rows_columns_and_tensors_are_answered_alike(churn):
     [
         (b"{", "the body is not JSON"),
         (b"[" * 100_000, "the body is not JSON"),
-        ({"age": 25}, 'an object with age; allowed are a list of rows, {"rows": [...]} or'),
+        ({"age": 25}, 'an object with age; expected a list of rows, {"rows": [...]} or'),
         ([], "there are no rows"),
         ([{"age": 25}], "row 1 lacks spent; the columns are age, spent"),
         ([{"age": 25, "spent": 2.0, "sepnt": 1}], "row 1 has sepnt"),
         ([[25, 2.0], [25]], "row 2 has 1 values; the columns are age, spent"),
         ([{"age": "old", "spent": 2.0}], "row 1: age is text; it must be a number"),
-        ([{"age": None, "spent": 2.0}], "the model does not take this input: Input X contains NaN"),
-        ([{"age": 2**63, "spent": 2.0}], "row 1: age is 9223372036854775808; it must be a whole number"),
+        ([{"age": None, "spent": 2.0}], "the model rejected this input: Input X contains NaN"),
+        ([{"age": 2**63, "spent": 2.0}], "row 1: age is 9223372036854775808; it must be an integer"),
         # The column takes it, and the model does not.
-        ([{"age": 25, "spent": None}], "the model does not take this input: Input X contains NaN"),
+        ([{"age": 25, "spent": None}], "the model rejected this input: Input X contains NaN"),
         ({"columns": {"age": [1], "spent": []}}, "the columns differ in length (age: 1, spent: 0)"),
         ([7], "row 1 is a number; give an object or a list with age, spent"),
     ],
@@ -97,7 +97,7 @@ def test_a_classifier_tells_probabilities_beside_its_labels(churn):
     assert told["outputs"][1]["data"] == pytest.approx(answer["probabilities"][0])
     request["outputs"] = [{"name": "explain"}]
     status, told, _ = churn.ask("/v2/models/churn/infer", request)
-    assert status == 400 and "the model has no output 'explain'; allowed are output, predict" in told["error"]
+    assert status == 400 and "the model has no output 'explain'; expected one of output, predict" in told["error"]
 
 
 def test_data_may_follow_the_json_as_they_lie_in_memory(churn):
@@ -141,9 +141,9 @@ def test_a_packed_body_is_unpacked_within_the_limit(churn):
         assert (status, answer["predictions"]) == (200, ["stays"])
     for packed, encoding, status, words in [
         (gzip.compress(b" " * (64 << 20)), "gzip", 413, "larger than 1 MiB"),
-        (gzip.compress(body)[:-9], "gzip", 400, "ends before its gzip does"),
-        (body, "gzip", 400, "the body is no gzip"),
-        (body, "br", 415, "allowed are gzip, deflate and identity"),
+        (gzip.compress(body)[:-9], "gzip", 400, "the gzip body is truncated"),
+        (body, "gzip", 400, "the body is not valid gzip"),
+        (body, "br", 415, "expected gzip, deflate or identity"),
     ]:
         given, answer, _ = churn.ask("/predict", packed, {"Content-Encoding": encoding})
         assert given == status and words in answer["error"], answer
@@ -164,8 +164,8 @@ def test_tensors_that_lie_about_their_shape_are_refused(churn):
         ({"name": "age", "shape": [-1], "datatype": "INT64", "data": [1]}, "must be a list of 1 to 32 sizes above 0"),
         ({"name": "age", "shape": [10**9, 0], "datatype": "INT64", "data": []}, "sizes above 0"),
         ({"name": "age", "shape": [2], "datatype": "INT64", "data": [[1], 2]}, "nested deeper than its shape says"),
-        ({"name": "age", "shape": [1, 2], "datatype": "INT64", "data": [[1], 2]}, "nested in another way"),
-        ({"name": "age", "shape": [1], "datatype": "FP8", "data": [1]}, "datatype 'FP8' is not known"),
+        ({"name": "age", "shape": [1, 2], "datatype": "INT64", "data": [[1], 2]}, "nested differently"),
+        ({"name": "age", "shape": [1], "datatype": "FP8", "data": [1]}, "datatype 'FP8' is unknown"),
         ({"name": "age"}, "each input needs name, shape, datatype and data"),
     ]:
         status, answer, _ = churn.ask("/v2/models/churn/infer", {"inputs": [tensor]})
@@ -314,7 +314,7 @@ def test_a_file_of_pytorch_is_served_whichever_way_it_was_saved(tmp_path):
 
     for name in ("module.pt", "script.pt"):
         assert served(name).predict(rows).tolist() == model(torch.tensor(rows)).tolist()
-    with pytest.raises(PlatformError, match="weights.pt holds no model but OrderedDict; save"):
+    with pytest.raises(PlatformError, match="weights.pt contains OrderedDict, not a model; save"):
         served("weights.pt")
 
 
@@ -376,7 +376,7 @@ def test_on_a_socket_nobody_but_its_user_asks_and_what_a_dead_server_left_is_rep
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert server.ask("/predict", [[3]])[1]["predictions"] == [6]
     code, said = Server(doubles, "--socket", str(path)).end()
-    assert code == 1 and f"another process answers on {path}" in said
+    assert code == 1 and f"another process is listening on {path}" in said
     server.process.terminate()
     assert server.end()[0] == 0
 
@@ -384,9 +384,9 @@ def test_on_a_socket_nobody_but_its_user_asks_and_what_a_dead_server_left_is_rep
 def test_what_cannot_be_a_socket_is_refused_with_the_reason(doubles, tmp_path):
     (tmp_path / "notes").write_text("kept")
     for path, words in [
-        (tmp_path / "notes", "is there and is no socket"),
+        (tmp_path / "notes", "exists and is not a socket"),
         (tmp_path / "gone" / "serve", "cannot listen on"),
-        (tmp_path / ("s" * 108), "allowed are at most 107"),
+        (tmp_path / ("s" * 108), "expected at most 107"),
     ]:
         code, said = Server(doubles, "--socket", str(path)).end()
         assert code == 1 and words in said
@@ -475,7 +475,7 @@ def test_a_manifest_that_leads_out_of_its_folder_is_refused_before_anything_is_o
     (tmp_path / "link").symlink_to("/etc/passwd")
     named = [{"module": "__main__", "path": path}] if field == "sources" else path
     (tmp_path / "manifest.json").write_text(json.dumps({"format": "pickle", field: named}))
-    with pytest.raises(PlatformError, match="which leads out of"):
+    with pytest.raises(PlatformError, match="which is outside"):
         loading.load(str(tmp_path))
 
 
@@ -483,7 +483,7 @@ def test_a_folder_of_weights_with_a_link_out_of_it_is_refused(tmp_path):
     (tmp_path / "model").mkdir()
     (tmp_path / "model" / "config.json").symlink_to("../../secret")
     (tmp_path / "manifest.json").write_text(json.dumps({"format": "save_pretrained", "path": "."}))
-    with pytest.raises(PlatformError, match="a link is 'model/config.json', which leads out of"):
+    with pytest.raises(PlatformError, match="a link is 'model/config.json', which is outside"):
         loading.load(str(tmp_path))
 
 

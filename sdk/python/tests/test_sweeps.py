@@ -49,10 +49,10 @@ def test_what_cannot_be_swept_is_said_with_what_can(script):
         """
     told = script(code, PLATFORM_BINARY="/nowhere/platform")[0].splitlines()
     assert told == [
-        'a sweep without parameters is one run; allowed is a mapping such as {"lr": [0.1, 0.01]}',
-        "parameter 'lr' has no values; allowed is at least one",
-        "value 'a,b' of parameter 'lr' cannot be swept; allowed is what is not empty and holds neither ',' nor '..'",
-        'command \'train.py\' is not a list of words; allowed is one such as ["train.py", "--fast"]',
-        'command [] is not a list of words; allowed is one such as ["train.py", "--fast"]',
-        "a grid draws nothing, so a seed has no use; allowed with samples=N",
+        'a sweep needs parameters; pass a mapping such as {"lr": [0.1, 0.01]}',
+        "parameter 'lr' has no values; expected at least one",
+        "value 'a,b' of parameter 'lr' cannot be swept; values must not be empty or contain ',' or '..'",
+        'command \'train.py\' must be a non-empty list such as ["train.py", "--fast"]',
+        'command [] must be a non-empty list such as ["train.py", "--fast"]',
+        "seed applies only to random sweeps; pass samples=N too",
     ]

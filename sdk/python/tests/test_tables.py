@@ -7,11 +7,10 @@ import random
 import pytest
 from serving import Server, registered
 
-from engineersofai_platform import _reference, _signature, _reference, _signature
-from engineersofai_platform.server import inputs
-from engineersofai_platform.server.drift_columns import input_columns
-from engineersofai_platform.server import csv_rows
+from engineersofai_platform import _reference, _signature
+from engineersofai_platform.server import csv_rows, inputs
 from engineersofai_platform.server.columns import Refused
+from engineersofai_platform.server.drift_columns import input_columns
 from engineersofai_platform.tables import TableError, read_csv
 
 
@@ -63,7 +62,7 @@ def test_cells_keep_their_meaning(tmp_path, cells, type_name, values):
         (["$5", "€5"], None, "line 3 .* without €"),
         (["45658"], "date", "must be a date"),
         (["1.23457E+17"], "id", "rounded id"),
-        (["1"], "float", "allowed are text"),
+        (["1"], "float", "expected text"),
     ],
 )
 def test_ambiguous_cells_are_rejected(tmp_path, cells, type_name, message):

@@ -79,6 +79,6 @@ class Batch:
                 return
             kind, entry = entries[0]
             self.is_whole = False
-            self._tally.differs(f"{self._of}: the platform refuses {entry['key']!r} of its {kind} ({error})")
+            self._tally.differs(f"{self._of}: the platform rejected {entry['key']!r} in its {kind} ({error})")
             return
         self._tally.add(points=len(fields.get(METRICS, [])))

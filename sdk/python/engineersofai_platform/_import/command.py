@@ -154,7 +154,7 @@ def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) ->
         server = _settings.server()
         if server is None:
             raise PlatformError(
-                "no platform is known here; type `platform login --url URL`, or set PLATFORM_URL and PLATFORM_TOKEN"
+                "no server configured; run `platform login --url URL`, or set PLATFORM_URL and PLATFORM_TOKEN"
             )
         if given.rstrip("/") in [url.strip().rstrip("/") for url in server.url.split(",")]:
             raise PlatformError(f"{given} is the platform itself; give the address of the MLflow server to import")
@@ -172,17 +172,15 @@ def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) ->
     except Exception as error:
         if source is None or not isinstance(error, source.Failure):
             raise
-        tally.say(
-            f"{given} cannot be read any more ({str(error)[:300]}); the same command goes on where it was cut off"
-        )
+        tally.say(f"{given} cannot be read any more ({str(error)[:300]}); run the same command again to resume")
         return 1
     except KeyboardInterrupt:
-        tally.say("interrupted; the same command goes on where it was cut off")
+        tally.say("interrupted; run the same command again to resume")
         return INTERRUPTED
     # What was added on the platform since does not count as a difference.
     is_complete = not tally.reasons and all(there >= here for _, here, there in rows)
     if not is_complete and not dry_run and not tally.reasons:
-        tally.differs("something has changed while it was copied; the same command brings the rest")
+        tally.differs("the source changed during the import; run the same command again to import the rest")
     if as_json:
         counts = {name.replace(" ", "_"): {"source": here, "platform": there} for name, here, there in rows}
         answer = {"source": given, "platform": platform.url, "complete": is_complete, "counts": counts}

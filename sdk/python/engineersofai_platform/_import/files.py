@@ -59,7 +59,7 @@ class Files:
             return self._cannot_list(of, repr(path or "/"), error)
         if entries and not new.startswith(OWN_FILES):
             self._tally.differs(
-                f"{of}: its experiment on the platform keeps files at {new}, where the platform does not write; "
+                f"{of}: its experiment on the platform stores files at {new}, where the platform does not write; "
                 "rename that experiment, and import again"
             )
             return False
@@ -83,7 +83,7 @@ class Files:
         except PlatformError:
             raise
         except Refused as error:
-            self._tally.differs(f"{of}: the platform refuses file {path!r} ({error})")
+            self._tally.differs(f"{of}: the platform rejected the file {path!r} ({error})")
             return False
         except Exception as error:
             self._tally.differs(f"{of}: file {path!r} cannot be read ({reason(error)[:200]})")

@@ -102,7 +102,7 @@ class Registry:
                     self._platform.ask("PATCH", "registered-models/update", fields)
             elif tags_of(there).get(ORIGIN) != origin:
                 self._tally.differs(
-                    f"the platform has another model {name!r}; rename one of them: its versions are not mixed with others"
+                    f"the platform already has a different model named {name!r}; rename one of them and import again"
                 )
                 return None
         except Refused as error:
@@ -136,7 +136,9 @@ class Registry:
             self._tally.differs(f"version {wanted} of {name}: {error}")
             return None
         if number != wanted:
-            self._tally.differs(f"version {wanted} of {name} is version {number} on the platform, which had others")
+            self._tally.differs(
+                f"version {wanted} of {name} is version {number} on the platform, where that number was already used"
+            )
         return number
 
     def _delete(self, name: str, number: int) -> None:
@@ -179,7 +181,7 @@ class Registry:
             for before in (f"runs:/{version.run_id}", made_at.info.artifact_uri if made_at else None):
                 if before and f"{source}/".startswith(before.rstrip("/") + "/"):
                     if run.lacks_files:
-                        raise Incomplete("the files of its run are not all there yet")
+                        raise Incomplete("some files of its run have not been imported yet")
                     return {**made_by, "source": run.files + source[len(before.rstrip("/")) :]}
         # Its run is gone, or it never had one: the files become a logged model of their own.
         if origin not in self._ids.models:
@@ -194,5 +196,5 @@ class Registry:
         model = self._ids.models[origin]
         if not model.whole:
             # A version never changes its files, so it would lack them for good.
-            raise Incomplete("its files are not all there yet")
+            raise Incomplete("some of its files have not been imported yet")
         return {"source": _MODEL + model.id, "model_id": model.id}

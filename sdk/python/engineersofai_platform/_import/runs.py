@@ -116,7 +116,7 @@ class Runs:
         id, of, end = run.info.run_id, name_of(run), end_of(run)
         known = self._ids.runs.get(id)
         if known and known.is_deleted:
-            self._tally.differs(f"{of} was deleted on the platform; restore {known.id} there to have it")
+            self._tally.differs(f"{of} was deleted on the platform; restore {known.id} to get it back")
             return
         if known and known.whole == end != UNFINISHED:
             self._tally.add(passed_over=1)

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any, Callable, Optional
 
-ALLOWED = "allowed are the URL of a server (http://HOST:5000), a folder (./mlruns) and a database (sqlite:///mlflow.db)"
+ALLOWED = "expected a server URL (http://HOST:5000), a folder (./mlruns) or a database (sqlite:///mlflow.db)"
 _RUNS_PER_PAGE = 200
 _MODELS_PER_PAGE = 100
 _POINTS_PER_PAGE = 25_000
@@ -32,23 +32,23 @@ def check(source: str) -> str:
     """The source as MLflow takes it. Stores that are not there are refused: MLflow would create them."""
     if source.startswith("sqlite:"):
         if not os.path.isfile(_sqlite_file(source)):
-            raise PlatformError(f"{source!r} names no file; {ALLOWED}. Is it relative to another folder?")
+            raise PlatformError(f"{source!r} does not exist; {ALLOWED}. Is it relative to another folder?")
         return source
     if "://" in source and not source.startswith("file:"):
         return source
     folder = unquote(urlsplit(source).path) if source.startswith("file:") else os.path.expanduser(source)
     if os.path.isfile(folder):
-        raise PlatformError(f"{source!r} is a file; type sqlite:///{source} if it is MLflow's database")
+        raise PlatformError(f"{source!r} is a file; use sqlite:///{source} if it is MLflow's database")
     if not os.path.isdir(folder):
         raise PlatformError(f"there is no folder {source!r}; {ALLOWED}")
     # Each experiment is a folder with this file.
     if not any(os.path.isfile(os.path.join(folder, name, "meta.yaml")) for name in os.listdir(folder)):
         hint = ALLOWED
         if os.path.isfile(os.path.join(folder, "mlflow.db")):
-            hint = f"type sqlite:///{os.path.normpath(os.path.join(source, 'mlflow.db'))} for the database in it"
+            hint = f"use sqlite:///{os.path.normpath(os.path.join(source, 'mlflow.db'))} for the database in it"
         elif os.path.isdir(os.path.join(folder, "mlruns")):
-            hint = f"type {os.path.join(source, 'mlruns')} for the one in it"
-        raise PlatformError(f"folder {source!r} has no experiments of MLflow; {hint}")
+            hint = f"did you mean {os.path.join(source, 'mlruns')}?"
+        raise PlatformError(f"folder {source!r} has no MLflow experiments; {hint}")
     return os.path.abspath(folder)
 
 
@@ -71,8 +71,8 @@ class Source:
             import mlflow  # type: ignore[import-not-found, import-untyped, unused-ignore]
         except ImportError as error:
             raise PlatformError(
-                f"the import reads {source} with MLflow's own package, which cannot be loaded here ({error}); "
-                "type: pip install mlflow"
+                f"reading {source} needs the mlflow package, which cannot be imported ({error}); run: pip install "
+                "mlflow"
             ) from None
         self.given = source
         store = _sqlite_file(uri) if uri.startswith("sqlite:") else uri

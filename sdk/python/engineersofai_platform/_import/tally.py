@@ -74,7 +74,7 @@ class Tally:
             f"copied {self.runs:,} runs ({self.runs / seconds:,.1f}/s), {self.points:,} metric points, "
             f"{self.files:,} files ({size(self.bytes)}), {self.models + self.versions:,} models"
         )
-        return text + (f"; {self.passed_over:,} runs were there" if self.passed_over else "")
+        return text + (f"; {self.passed_over:,} runs were already imported" if self.passed_over else "")
 
     def tell(self, is_last: bool = False) -> None:
         """Shows how far it is, unless that was shown just now."""

@@ -74,12 +74,13 @@ class Platform:
             except Unreachable as error:
                 if not self._has_answered:
                     raise PlatformError(
-                        f"no answer from the platform at {self.url} ({error}); `platform whoami` tells whether it is there"
+                        f"no response from the platform at {self.url} ({error}); check the connection with `platform "
+                        "whoami`"
                     ) from None
                 if waited >= PATIENCE_SECONDS:
                     raise PlatformError(
-                        f"the platform at {self.url} has not answered for {PATIENCE_SECONDS:.0f} s ({error}); "
-                        "the same command goes on where it was cut off"
+                        f"the platform at {self.url} has not responded for {PATIENCE_SECONDS:.0f} s ({error}); run "
+                        "the same command again to resume"
                     ) from None
                 if not self._is_waiting:
                     self._is_waiting = True
@@ -89,7 +90,7 @@ class Platform:
                 pause = min(pause * 2, 10.0)
             except Refused as error:
                 if error.status == 401:
-                    raise PlatformError(f"the platform at {self.url} refuses the token ({error})") from None
+                    raise PlatformError(f"the platform at {self.url} rejected the token ({error})") from None
                 raise
 
     def ask(self, method: str, path: str, fields: Optional[dict[str, Any]] = None) -> dict[str, Any]:

@@ -60,9 +60,9 @@ class Connection:
                 raise Refusal(refused) from None
             except _http.Unreachable as error:
                 if time.monotonic() >= until:
-                    raise PlatformError(f"no answer from the platform at {self._server.url}: {error}") from None
+                    raise PlatformError(f"no response from the platform at {self._server.url}: {error}") from None
                 if pause == LONGEST_PAUSE_SECONDS:
-                    say(f"no answer from the platform ({error}); the pipeline waits", once=("unanswered", until))
+                    say(f"no response from the platform ({error}); retrying", once=("unanswered", until))
                 self._own.client.try_another()
                 time.sleep(pause)
                 pause = min(2 * pause, LONGEST_PAUSE_SECONDS)
@@ -112,7 +112,7 @@ class Connection:
             with open(partial, "w+b") as file:
                 client.fetch(f"/v1/blobs/{_http.quoted(sha256)}", file)
             if sha256_of(partial) != sha256:
-                raise _http.Unreachable("a result arrived damaged")
+                raise _http.Unreachable("a downloaded result failed its checksum")
             os.replace(partial, path)
 
         if not os.path.exists(path):

@@ -37,7 +37,7 @@ class Step:
         if not hasattr(function, "__code__"):
             raise PlatformError(f"@step takes a function, not {function!r}; give options by name: @step(gpus=1)")
         if at_most is not None and (type(at_most) is not int or at_most < 1):
-            raise PlatformError(f"@step(at_most={at_most!r}) is not valid; allowed is a whole number from 1")
+            raise PlatformError(f"@step(at_most={at_most!r}) is not valid; expected a positive integer")
         functools.update_wrapper(self, function, updated=())
         self._function = function
         self.name: str = function.__name__
@@ -64,11 +64,11 @@ class Step:
         lists = {place: list(value) for place, value in [*enumerate(args), *kwargs.items()] if _is_mapped(value)}
         lengths = sorted({len(items) for items in lists.values()})
         if not lengths:
-            raise PlatformError(f"{self.name}.map has nothing to go through; give one argument as a list or a range")
+            raise PlatformError(f"{self.name}.map has nothing to iterate over; give one argument as a list or a range")
         if len(lengths) > 1:
             raise PlatformError(
-                f"{self.name}.map got lists of {' and '.join(map(str, lengths))} items; allowed are lists of one "
-                "length; for every combination use itertools.product, and to give each run a whole list make it a tuple"
+                f"{self.name}.map got lists of {' and '.join(map(str, lengths))} items; the lengths must be equal; "
+                "for every combination use itertools.product, and to give each run a whole list make it a tuple"
             )
 
         def calls() -> Iterator[Call]:
@@ -163,7 +163,7 @@ def pipeline(function: Optional[Callable[..., Any]] = None, *, tags: Optional[Ma
     try:
         cleaned = options.tags_of({} if tags is None else tags)
     except ValueError as wanted:
-        raise PlatformError(f"@pipeline(tags={tags!r}) is not valid; allowed is {wanted}") from None
+        raise PlatformError(f"@pipeline(tags={tags!r}) is not valid; expected {wanted}") from None
 
     def declare(function: Callable[..., Any]) -> Pipeline:
         return Pipeline(function, cleaned)

@@ -18,8 +18,8 @@ _KEPT = (409, 422)
 _WORDS = {
     "production": "is in production",
     "staging": "is in staging",
-    "awaiting-approval": "waits for a second person: platform approvals list",
-    "kept": "is kept out of service",
+    "awaiting-approval": "needs approval: platform approvals list",
+    "kept": "was not deployed",
 }
 
 

@@ -133,7 +133,7 @@ def _of_store(url: str) -> str:
     store, path = fsspec.core.url_to_fs(url, skip_instance_cache=True)
     found = store.glob(path, detail=True) if _WILDCARD.search(path) else store.find(path, detail=True)
     if not found:
-        raise PlatformError(f"nothing is at {shown(url)}")
+        raise PlatformError(f"no files found at {shown(url)}")
     marks = []
     for name, about in sorted(found.items()):
         mark = next((about[key] for key in _CONTENT_MARKS if about.get(key)), None)

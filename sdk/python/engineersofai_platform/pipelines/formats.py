@@ -260,7 +260,7 @@ def write(value: Any, folder: str) -> tuple[str, dict[str, str]]:
             by_class = {"class": f"{kind.__module__}:{kind.__qualname__}"} if name in _NEED_CLASS else {}
             return path, {"format": name, **by_class}
     raise PlatformError(
-        f"a {type(value).__name__} cannot be passed between steps: {failure}; allowed is what pickle can write"
+        f"a {type(value).__name__} cannot be passed between steps: {failure}; the value must be picklable"
     )
 
 
@@ -309,9 +309,7 @@ def unpacked(path: str, name: str) -> str:
             for entry in archive:
                 is_within = not os.path.isabs(entry.name) and ".." not in entry.name.split("/")
                 if not is_within or not (entry.isfile() or entry.isdir()):
-                    raise PlatformError(
-                        f"the stored folder {name!r} holds {entry.name!r}, which no folder of a step has"
-                    )
+                    raise PlatformError(f"the stored folder {name!r} has an unsafe entry: {entry.name!r}")
             # Pythons without filters get the same by the check above.
             filtered: dict[str, Any] = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
             archive.extractall(place, **filtered)

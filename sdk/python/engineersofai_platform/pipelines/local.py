@@ -114,7 +114,7 @@ class Local:
                     told = _process.traceback_of(error)
                     raise failure(f"step {step.name} failed", run.id, told, type(error)) from None
                 retries -= 1
-                say(f"step {step.name} failed ({type(error).__name__}: {error}), and is tried again")
+                say(f"step {step.name} failed ({type(error).__name__}: {error}); retrying")
 
     def deploy(self, asked: dict[str, Any]) -> Deployment:
         """Trying a pipeline must not change what is served."""

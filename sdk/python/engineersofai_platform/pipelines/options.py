@@ -26,25 +26,25 @@ def _duration_ms(value: Any) -> int:
     if hasattr(value, "total_seconds"):
         return round(float(value.total_seconds()) * 1000)
     if not re.fullmatch(r"(\d+[smhd])+", str(value)):
-        raise ValueError('a time such as "90m" or "2h", or a timedelta')
+        raise ValueError('a duration such as "90m" or "2h", or a timedelta')
     return sum(int(number) * _MS[unit] for number, unit in re.findall(r"(\d+)([smhd])", value))
 
 
 def _milli(value: Any) -> int:
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value < 1e6:
-        raise ValueError("a number from 0")
+        raise ValueError("a non-negative number")
     return round(value * 1000)
 
 
 def _count(value: Any) -> int:
     if type(value) is not int or value < 0:
-        raise ValueError("a whole number from 0")
+        raise ValueError("a non-negative integer")
     return value
 
 
 def _text(value: Any) -> str:
     if not isinstance(value, str) or not value:
-        raise ValueError("a text")
+        raise ValueError("a string")
     return value
 
 
@@ -58,7 +58,7 @@ def tags_of(value: Any) -> dict[str, str]:
 def _gpus(value: Any) -> dict[str, int]:
     milli = _milli(value)
     if milli > 1000 and milli % 1000:
-        raise ValueError("a whole number, or a part of one GPU such as 0.5")
+        raise ValueError("an integer, or a fraction of one GPU such as 0.5")
     return {"gpu_share_milli": milli} if milli % 1000 else {"gpus": milli // 1000}
 
 
@@ -84,9 +84,9 @@ def resources(asked: Mapping[str, Any]) -> dict[str, Any]:
     for name, value in asked.items():
         if name not in _FIELDS:
             allowed = ", ".join([*_FIELDS, "cache", "by_name", "at_most"])
-            raise PlatformError(f"@step has no option {name!r}; allowed are {allowed}")
+            raise PlatformError(f"@step has no option {name!r}; the options are {allowed}")
         try:
             options.update({} if value is None else _FIELDS[name](value))
         except ValueError as wanted:
-            raise PlatformError(f"@step({name}={value!r}) is not valid; allowed is {wanted}") from None
+            raise PlatformError(f"@step({name}={value!r}) is not valid; expected {wanted}") from None
     return options

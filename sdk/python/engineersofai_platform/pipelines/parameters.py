@@ -26,7 +26,7 @@ _BOOLEANS = {
 # How text that is not JSON is read for each type, and what is allowed.
 _READERS: dict[str, tuple[Callable[[str], Any], str]] = {
     "bool": (lambda text: _BOOLEANS[text.strip().lower()], "true or false, yes or no, on or off, 1 or 0"),
-    "int": (int, "a whole number"),
+    "int": (int, "an integer"),
     "float": (float, "a number such as 0.5"),
     "date": (datetime.date.fromisoformat, "a date such as 2026-11-03"),
     "datetime": (lambda text: datetime.datetime.fromisoformat(text.replace("Z", "+00:00")), "a time in ISO 8601"),
@@ -60,7 +60,9 @@ def parse(text: str, parameter: inspect.Parameter) -> Any:
         for choice in choices:
             if text in (str(choice), json.dumps(choice, default=str)):
                 return choice
-        raise PlatformError(f"--param {parameter.name}={text} is not valid; allowed are {', '.join(map(str, choices))}")
+        raise PlatformError(
+            f"--param {parameter.name}={text} is not valid; expected one of {', '.join(map(str, choices))}"
+        )
     types = _types(parameter)
     readers = [_READERS[name] for name in types if name in _READERS]
     try:
@@ -81,7 +83,7 @@ def parse(text: str, parameter: inspect.Parameter) -> Any:
     given = f"--param {parameter.name}={text}"
     if readers and set(types) <= {*_READERS, "none"}:
         allowed = ", or ".join(words for _, words in readers)
-        raise PlatformError(f"{given} is not valid; allowed is {allowed}; to pass text, quote it: '\"{text}\"'")
+        raise PlatformError(f"{given} is not valid; expected {allowed}; to pass text, quote it: '\"{text}\"'")
     if _BOOLEANS.get(text.lower()) is False:
         say(f"{given} is passed as text, which counts as true; write false, or declare `{parameter.name}: bool`")
     return text

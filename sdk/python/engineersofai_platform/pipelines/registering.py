@@ -37,7 +37,7 @@ def registered(result: Any, name: str, options: dict[str, Any], resources: dict[
     _models.check_name(name)
     if _process.pipeline is None:
         raise PlatformError(
-            "a result is registered within its pipeline; elsewhere use run.register_model(result.value)"
+            "result.register works only inside a pipeline; elsewhere use run.register_model(result.value)"
         )
     kept = {key: value for key, value in resources.items() if key in _SAME_AS_IN_TRAINING}
     step = Step(register, kept, by_name=("name", "metrics", "params"))

@@ -54,7 +54,7 @@ class Remote:
             try:
                 saving.save(self._tracked, value, began)
             except PlatformError as error:
-                say(f"what the pipeline returns is not kept: {error}")
+                say(f"the pipeline's return value was not saved: {error}")
         return value
 
     def is_in_step(self) -> bool:
@@ -127,7 +127,7 @@ class _Runs:
         try:
             view = self._connection.post(f"{self._path}/steps", self._cache.decide(request, bypass))
         except Refusal as refusal:
-            raise PlatformError(f"step {request.body['name']} was refused: {refusal}") from None
+            raise PlatformError(f"step {request.body['name']} was rejected: {refusal}") from None
         run: str = view["run"]
         if view["state"] == "succeeded":
             self._known.add(run)

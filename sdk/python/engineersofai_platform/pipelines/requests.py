@@ -86,7 +86,7 @@ class Requests:
         unknown = sorted(step.by_name - self._signature.parameters.keys())
         if unknown:
             allowed = ", ".join(self._signature.parameters)
-            raise PlatformError(f"by_name of step {step.name} names {unknown[0]!r}; allowed are {allowed}")
+            raise PlatformError(f"by_name of step {step.name} names {unknown[0]!r}; its parameters are {allowed}")
         self._globals: list[_Argument] = []
         for variable in sorted(variables.changed(step), key=lambda one: one[0]):
             try:

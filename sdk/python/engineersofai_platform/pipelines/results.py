@@ -178,7 +178,7 @@ class StoredResult(Result):
             return {Decoder(self._fetch).decode(key): item for key, item in expression["$dict"]}, run
         is_plain_dict = isinstance(expression, dict) and not any(key.startswith("$") for key in expression)
         if not is_plain_dict and not isinstance(expression, list):
-            raise TypeError(f"{self!r} is no tuple, list or dict whose members are stored apart; use its .value")
+            raise TypeError(f"{self!r} cannot be indexed or unpacked without loading it; use its .value")
         return expression, run
 
     def _part(self, expression: Any, run: Optional[str]) -> Result:

@@ -103,7 +103,9 @@ class CommandLine:
         for name, text in self.parameters.items():
             if name not in signature.parameters:
                 allowed = ", ".join(signature.parameters) or "none"
-                raise PlatformError(f"pipeline {pipeline.name} has no parameter {name!r}; allowed are {allowed}")
+                raise PlatformError(
+                    f"pipeline {pipeline.name} has no parameter {name!r}; its parameters are: {allowed}"
+                )
             bound.arguments[name] = parse(text, signature.parameters[name])
         bound.apply_defaults()
         for name in signature.parameters:

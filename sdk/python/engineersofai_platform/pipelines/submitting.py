@@ -39,7 +39,7 @@ def submit(pipeline: Pipeline, arguments: inspect.BoundArguments) -> Optional[Re
     if submitted.returncode != 0:
         raise PlatformError(f"pipeline {pipeline.name} was not started: {submitted.stderr.strip() or submitted.stdout}")
     run = json.loads(submitted.stdout)["run"]["id"]
-    say(f"pipeline {pipeline.name} is {run}; it goes on if you leave")
+    say(f"pipeline {pipeline.name} is {run}; it keeps running if you disconnect")
     if subprocess.run([program(), "logs", "--follow", run], stdin=subprocess.DEVNULL, check=False).returncode != 0:
         raise PlatformError(f"pipeline {pipeline.name} has not succeeded; see: platform pipelines show {run}")
     return Connection().result(run, False, {})

@@ -106,7 +106,7 @@ class Encoder:
 
         if self.folder is None:
             raise PlatformError(
-                f"a {what} is no plain value; allowed are numbers, texts, dates, paths, lists and dicts"
+                f"a {what} is not supported here; expected numbers, strings, dates, paths, lists or dicts"
             )
         staging = os.path.join(self.folder, ".value-" + os.urandom(8).hex())
         os.makedirs(staging, mode=0o700)
@@ -213,7 +213,7 @@ class Decoder:
         if formats.FORMATS[about["format"]].runs_code and not self._runs_code:
             raise PlatformError(
                 f"this result is stored as {about['format']}, which runs code when it is loaded, and a colleague's "
-                "run may have made it; outside a run of the platform, say that you trust it: result.load(trusted=True)"
+                "run may have made it; if you trust it, call result.load(trusted=True)"
             )
         return formats.read(self.fetch(about["$stored"]), about)
 

@@ -71,12 +71,12 @@ class Serving:
         self.recording = Recording()
         self.accuracy = labels.Accuracy(self.recording, self.registry)
         self.requests = Counter(
-            "platform_server_requests_total", "Requests answered.", ["route", "status"], registry=self.registry
+            "platform_server_requests_total", "Completed requests.", ["route", "status"], registry=self.registry
         )
         self.seconds = Histogram(
-            "platform_server_request_seconds", "From the request to its answer.", ["route"], registry=self.registry
+            "platform_server_request_seconds", "Request latency in seconds.", ["route"], registry=self.registry
         )
-        self.in_flight = Gauge("platform_server_requests_in_flight", "Requests under way.", registry=self.registry)
+        self.in_flight = Gauge("platform_server_requests_in_flight", "Requests in flight.", registry=self.registry)
 
     def serve(self, model: Model) -> None:
         """Serves a model from now on, once it has answered what it is known to take."""
@@ -95,11 +95,11 @@ class Serving:
         if self.model is None:
             raise Unavailable("the model is being loaded")
         if self.under_way - own >= MOST_UNDER_WAY or self.bytes_under_way > MOST_BYTES_UNDER_WAY:
-            raise Unavailable(f"{self.under_way - own} requests wait already")
+            raise Unavailable(f"{self.under_way - own} requests are already queued")
         assert self.calls is not None
         silent = time.monotonic() - self.calls.ended
         if self.under_way - own >= HANGS_FROM and silent > HANGS_AFTER_SECONDS:
-            raise Unavailable(f"{self.under_way - own} requests wait, and none was answered for {silent:.0f} s")
+            raise Unavailable(f"{self.under_way - own} requests are queued, and none has completed for {silent:.0f} s")
         return self.model
 
     def ready(self) -> Model:
@@ -240,7 +240,7 @@ def application(serving: Serving) -> ASGIApp:
             unknown = [name for name, output in outputs.items() if output is None]
             named_by_model = (model.outputs or {}).get("kind") in ("mapping", "table")
             if unknown and not named_by_model:
-                raise Refused(f"the model has no output {unknown[0]!r}; allowed are {', '.join(known)}")
+                raise Refused(f"the model has no output {unknown[0]!r}; expected one of {', '.join(known)}")
 
             def finish(answers: dict[str, Any]) -> Any:
                 found: list[dict[str, Any]] = []
@@ -282,7 +282,9 @@ def application(serving: Serving) -> ASGIApp:
             outputs: tuple[str, ...] = (PREDICTIONS,)
             if request.query_params.get(PROBABILITIES, "false") not in ("false", "0"):
                 if model.answering.probabilities is None:
-                    raise Refused(f"{model.name} tells no probabilities; ask without ?{PROBABILITIES}")
+                    raise Refused(
+                        f"{model.name} does not return probabilities; remove ?{PROBABILITIES} from the request"
+                    )
                 outputs = (PREDICTIONS, PROBABILITIES)
             if table := _csv(request, model, content):
                 return predicted(model, table.rows, True, outputs).with_notes(table.notes)
@@ -293,7 +295,7 @@ def application(serving: Serving) -> ASGIApp:
     async def example(request: Request) -> Response:
         def read(model: Model, content: Any) -> Asked:
             if model.example is None:
-                raise NotServed(f"{serving.title()} cannot be tried: {model.untried}")
+                raise NotServed(f"{serving.title()} cannot be validated: {model.untried}")
             # The platform asks for these, and nobody learns from them what people ask.
             return predicted(model, inputs.rows_of(inputs.example_body(model.example)), False)
 
@@ -433,10 +435,10 @@ def _openapi(model: Model, address: str) -> dict[str, Any]:
     }
     parameters = []
     if model.answering.probabilities is not None:
-        asks = "whether to answer with the probability of each class, too"
+        asks = "also return the probability of each class"
         parameters = [{"name": PROBABILITIES, "in": "query", "schema": {"type": "boolean"}, "description": asks}]
         answered["properties"].update({PROBABILITIES: {"type": "array"}, "classes": {"type": "array"}})
-    refused = {"description": "the input does not fit", "content": {"application/json": error}}
+    refused = {"description": "the input does not match the model's signature", "content": {"application/json": error}}
     return {
         "openapi": "3.1.0",
         "info": {"title": model.name, "version": model.version},

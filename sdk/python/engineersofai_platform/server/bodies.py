@@ -29,7 +29,7 @@ def unpacked(content: bytearray, encoding: str, largest_bytes: int) -> Union[byt
         if name in ("", "identity"):
             continue
         if name not in ("gzip", "x-gzip", "deflate"):
-            raise UnknownEncoding(f"the body's content-encoding is {name!r}; allowed are gzip, deflate and identity")
+            raise UnknownEncoding(f"the body's content-encoding is {name!r}; expected gzip, deflate or identity")
         content = _inflated(content, name, largest_bytes)
     return content
 
@@ -45,10 +45,10 @@ def _inflated(content: bytearray, name: str, largest_bytes: int) -> bytearray:
             if len(found) > largest_bytes:
                 raise TooLarge(largest_bytes)
             if not reader.eof:
-                raise Refused(f"the body ends before its {name} does; send all of it")
+                raise Refused(f"the {name} body is truncated; send the complete body")
             left = reader.unused_data
     except zlib.error as error:
-        raise Refused(f"the body is no {name}: {error}") from error
+        raise Refused(f"the body is not valid {name}: {error}") from error
     return found
 
 

@@ -240,7 +240,7 @@ def _split(answers: dict[str, Any], rows: list[int]) -> list[dict[str, Any]]:
         return [answers]
     for name, answer in answers.items():
         if len(answer) != sum(rows):
-            raise ValueError(f"{name} has {len(answer)} answers to {sum(rows)} rows")
+            raise ValueError(f"the model returned {len(answer)} {name} for {sum(rows)} rows")
     parts, start = [], 0
     for count in rows:
         parts.append({name: _rows(answer, start, start + count) for name, answer in answers.items()})

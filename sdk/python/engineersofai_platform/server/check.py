@@ -112,12 +112,14 @@ class _Replica:
             return self.ask("POST", "/example")
         except socket.timeout:
             self.child.show_where_it_hangs()
-            raise Failed(f"an answer {doing}", f"none in {ANSWER_SECONDS:g} s", "one") from None
+            raise Failed(f"the model timed out after {ANSWER_SECONDS:g} s {doing}") from None
         except (OSError, ValueError, http.client.HTTPException) as error:
             # A connection ends a moment before its process does.
             with contextlib.suppress(Exception):
                 self.child.process.wait(5)
-            raise Failed(f"the model's process {self.child.end() or f'broke off ({error})'} {doing}") from None
+            raise Failed(
+                f"the model's process {self.child.end() or f'closed the connection ({error})'} {doing}"
+            ) from None
 
     def ask_apart(self) -> tuple[int, Any]:
         """The answer to the model's example, by a connection of its own."""
@@ -129,8 +131,8 @@ class _Replica:
         except (OSError, ValueError, http.client.HTTPException) as error:
             with contextlib.suppress(Exception):
                 self.child.process.wait(5)
-            how = self.child.end() or f"broke off ({error})"
-            raise Failed(f"the model's process {how} with many requests at once") from None
+            how = self.child.end() or f"closed the connection ({error})"
+            raise Failed(f"the model's process {how} under concurrent requests") from None
         finally:
             connection.close()
 
@@ -148,12 +150,12 @@ class _Replica:
                     return time.monotonic() - began
             end = self.child.end()
             if end is not None:
-                raise Failed(self.child.reason() or f"the model's process {end} while it was loaded")
+                raise Failed(self.child.reason() or f"the model's process {end} while loading")
             time.sleep(0.02)
             taken = time.monotonic() - began
         self.child.show_where_it_hangs()
         seconds = f"{self.within_seconds:g} s"
-        raise Failed("the time until the model is ready", f"more than {seconds}", seconds)
+        raise Failed("the model took too long to load", f"more than {seconds}", seconds)
 
     def stop(self) -> None:
         """Ends it, and leaves nothing."""
@@ -193,19 +195,19 @@ def check(
         if memory is not None:
             run.log_metrics({"memory_mib": memory})
             if memory_mib is not None and memory > memory_mib:
-                raise Failed("the memory of one replica", _mib(memory), _mib(memory_mib))
+                raise Failed("a replica uses too much memory", _mib(memory), _mib(memory_mib))
     finally:
         replica.stop()
     _passes_its_tests(model_path, run, tests_within_seconds)
 
 
 def _answers_its_example(replica: _Replica, manifest: dict[str, Any]) -> None:
-    status, first = replica.answer("to the model's example")
+    status, first = replica.answer("on its example")
     if status == 404:
         # Whoever asks it first would find out whether it answers at all.
         raise Failed(str(first.get("error")))
     if status != 200:
-        raise Failed(f"the model does not answer its example: {first.get('error')}")
+        raise Failed(f"the model fails on its example: {first.get('error')}")
     signature = manifest.get("signature")
     signature = signature if isinstance(signature, dict) else {}
     outputs: Any = signature.get("outputs")
@@ -215,19 +217,17 @@ def _answers_its_example(replica: _Replica, manifest: dict[str, Any]) -> None:
         answer = answer[0]
     given = described(answer)
     if not fits(answer, outputs):
-        raise Failed("the answer to the model's example", given, _allowed(outputs))
-    what = (
-        "its example" if manifest.get("example") else "a row made up for it, as it was registered without an example,"
-    )
-    _tell(f"answers {what} with {given}" + (", as its signature says" if outputs else ""))
-    same = replica.answer("to the model's example, asked again")[1].get("predictions") == first["predictions"]
-    _tell(f"the same input gives {'the same answer' if same else 'another answer each time'}")
+        raise Failed("the output does not match the signature", given, _allowed(outputs))
+    what = "its example" if manifest.get("example") else "a synthetic row (no example was registered)"
+    _tell(f"answers {what} with {given}" + (", which matches its signature" if outputs else ""))
+    same = replica.answer("on the second request with its example")[1].get("predictions") == first["predictions"]
+    _tell(f"the same input gives {'the same output' if same else 'a different output each time'}")
 
 
 def described(answer: Any) -> str:
     """An answer's shape and what it holds."""
     shape, leaf = _shape(answer)
-    kinds = {bool: "booleans", int: "whole numbers", float: "numbers", str: "text", dict: "objects"}
+    kinds = {bool: "booleans", int: "integers", float: "numbers", str: "text", dict: "objects"}
     return f"{kinds.get(type(leaf), 'nothing')} of shape {shape}"
 
 
@@ -287,13 +287,13 @@ def _bears_load(replica: _Replica, run: Run, latency_p99_ms: Optional[float]) ->
     middle, slowest = (ordered[int(share * (len(ordered) - 1) + 0.5)] for share in (0.5, 0.99))
     run.log_metrics({"latency_p50_ms": middle, "latency_p99_ms": slowest})
     _tell(
-        f"{len(latencies)} requests, one after the other: p50 {middle:.1f} ms, p99 {slowest:.1f} ms; "
-        f"{_mib(before)} before, {_mib(replica.child.memory_mib())} after"
+        f"{len(latencies)} sequential requests: p50 {middle:.1f} ms, p99 {slowest:.1f} ms; {_mib(before)} before, "
+        f"{_mib(replica.child.memory_mib())} after"
     )
     if min(leaks) > LEAK_KIB_PER_REQUEST:
         raise Failed("memory grows with each request", f"{min(leaks):.0f} KiB", f"{LEAK_KIB_PER_REQUEST} KiB")
     if latency_p99_ms is not None and slowest > latency_p99_ms:
-        raise Failed("the latency p99", f"{slowest:.1f} ms", f"{latency_p99_ms:g} ms")
+        raise Failed("the p99 latency is too high", f"{slowest:.1f} ms", f"{latency_p99_ms:g} ms")
     return middle
 
 
@@ -306,8 +306,8 @@ def _bears_a_crowd(replica: _Replica, middle_ms: float) -> None:
         answers = list(callers.map(lambda _: replica.ask_apart(), range(many)))
     refused = next((answer for status, answer in answers if status != 200), None)
     if refused is not None:
-        raise Failed(f"one of {many} requests at once: {refused.get('error')}")
-    _tell(f"{many} requests at once: {_mib(replica.child.most_memory_mib())} at most")
+        raise Failed(f"one of {many} concurrent requests failed: {refused.get('error')}")
+    _tell(f"{many} concurrent requests: peak memory {_mib(replica.child.most_memory_mib())}")
 
 
 def _load(replica: _Replica) -> tuple[list[float], float]:
@@ -339,7 +339,7 @@ def _passes_its_tests(model_path: str, run: Run, within_seconds: float) -> None:
     root = os.path.dirname(os.path.abspath(model_path))
     if not os.path.isdir(os.path.join(root, "tests")):
         run.log_metrics({"tests_passed": 0, "tests_total": 0})
-        _tell("no tests: there is no folder tests beside the model")
+        _tell("no tests: there is no tests folder next to the model")
         return
     folder = tempfile.mkdtemp()
     report = os.path.join(folder, "report.xml")
@@ -363,12 +363,12 @@ def _passes_its_tests(model_path: str, run: Run, within_seconds: float) -> None:
     run.log_metrics({"tests_passed": passed, "tests_total": total})
     _tell(f"{passed} of {total} tests passed" + (f", {skipped} skipped" if skipped else ""))
     if end is None:
-        raise Failed("the time of the tests", f"more than {within_seconds:g} s", f"{within_seconds:g} s")
+        raise Failed("the tests timed out", f"more than {within_seconds:g} s", f"{within_seconds:g} s")
     if passed < total:
-        raise Failed("tests that fail", total - passed, 0)
+        raise Failed("failing tests", total - passed, 0)
     # Both say by 5 that there was none to run.
     if child.process.returncode not in (0, 5):
-        raise Failed(f"the process of the tests {end}")
+        raise Failed(f"the test process {end}")
 
 
 def _counts(report: str, said: str) -> tuple[int, int, int]:
@@ -387,7 +387,7 @@ def _counts(report: str, said: str) -> tuple[int, int, int]:
 def main(arguments: Optional[list[str]] = None) -> int:
     """Exit code: 0 when the model passed."""
     parser = argparse.ArgumentParser(
-        prog="python -m engineersofai_platform.server.check", description="Tries a model before it is deployed."
+        prog="python -m engineersofai_platform.server.check", description="Validate a model before it is deployed."
     )
     parser.add_argument(
         "--model-path",
@@ -398,20 +398,20 @@ def main(arguments: Optional[list[str]] = None) -> int:
         "--ready-within",
         metavar="SECONDS",
         type=above_nought,
-        help="how long the model may take until it is ready (default: as it was registered, else 600)",
+        help="timeout for loading the model (default: the registered value, or 600)",
     )
     parser.add_argument(
         "--tests-within",
         metavar="SECONDS",
         type=above_nought,
         default=600.0,
-        help="how long the project's own tests may take (default: %(default)g)",
+        help="timeout for the project's tests (default: %(default)g)",
     )
     parser.add_argument(
-        "--latency-p99-ms", metavar="MS", type=above_nought, help="latency that 99 of 100 answers keep (default: any)"
+        "--latency-p99-ms", metavar="MS", type=above_nought, help="maximum p99 latency (default: no limit)"
     )
     parser.add_argument(
-        "--memory-mib", metavar="MIB", type=above_nought, help="memory that one replica may use (default: any)"
+        "--memory-mib", metavar="MIB", type=above_nought, help="maximum memory of one replica (default: no limit)"
     )
     given = parser.parse_args(arguments)
     run = training_run()

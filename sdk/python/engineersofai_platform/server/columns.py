@@ -88,7 +88,7 @@ def _whole(dtype: str, takes_fractions: bool = False) -> Callable[[Any], Any]:
         if takes_fractions and isinstance(value, float) and not value.is_integer():
             return value
         if value - value != 0 or int(value) != value or not low <= value <= high:
-            raise _Unfit(f"a whole number from {low} to {high}")
+            raise _Unfit(f"an integer from {low} to {high}")
         return int(value)
 
     return read
@@ -342,7 +342,7 @@ def table(rows: list[list[Any]], columns: list[Column]) -> Any:
         try:
             made[column.label] = column.array(list(values))
         except (TypeError, ValueError, OverflowError) as error:
-            raise Refused(f"column {column.name!r} is no {column.dtype}: {error}") from error
+            raise Refused(f"column {column.name!r} cannot be converted to {column.dtype}: {error}") from error
     return pandas.DataFrame(made, copy=False)
 
 
@@ -370,7 +370,7 @@ def _array(rows: list[Any], dtype: Any = None) -> Any:
     try:
         return numpy.asarray(rows, dtype=dtype)
     except (TypeError, ValueError, OverflowError) as error:
-        raise Refused(f"the rows are no array: {error}") from error
+        raise Refused(f"the rows cannot be converted to an array: {error}") from error
 
 
 def tensor(rows: list[Any], described: dict[str, Any], takes_fractions: bool = False) -> Any:
@@ -407,7 +407,7 @@ def _numbers(array: Any, dtype: str, family: str) -> Any:
         fits = kind in "iuf"
         dtype = "float32" if dtype.startswith("bfloat") else dtype
     if not fits and array.size:
-        raise Refused(f"the rows hold something else than {dtype}, which the model takes")
+        raise Refused(f"the rows contain values that are not {dtype}, the model's input type")
     return array.astype(dtype)
 
 

@@ -26,7 +26,7 @@ PLATFORM_DRAIN_SECONDS = 5.0
 
 def _count(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is no number of 1 or more")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
     return int(text)
 
 
@@ -37,7 +37,7 @@ def above_nought(text: str) -> float:
     except ValueError:
         number = 0.0
     if not 0 < number < float("inf"):
-        raise argparse.ArgumentTypeError(f"{text!r} is no number above 0")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive number")
     return number
 
 
@@ -49,7 +49,7 @@ def listen(path: str) -> socket.socket:
     size = len(os.fsencode(path))
     if size > LONGEST_SOCKET_PATH_BYTES:
         raise PlatformError(
-            f"--socket {path} has {size} bytes; allowed are at most {LONGEST_SOCKET_PATH_BYTES}: choose a shorter folder"
+            f"--socket {path} has {size} bytes; expected at most {LONGEST_SOCKET_PATH_BYTES}: choose a shorter folder"
         )
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -63,7 +63,7 @@ def listen(path: str) -> socket.socket:
     except OSError as error:
         listener.close()
         raise PlatformError(
-            f"cannot listen on {path} ({reason(error)}); --socket takes a path in a folder that can be written"
+            f"cannot listen on {path} ({reason(error)}); --socket takes a path in a writable folder"
         ) from error
     return listener
 
@@ -74,16 +74,18 @@ def _remove_stale(path: str) -> None:
     except FileNotFoundError:
         return
     if not is_socket:
-        raise PlatformError(f"{path} is there and is no socket; choose another path for --socket")
+        raise PlatformError(f"{path} exists and is not a socket; choose another path for --socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as caller:
         if caller.connect_ex(path) == 0:
-            raise PlatformError(f"another process answers on {path}; choose another path for --socket, or end it")
+            raise PlatformError(
+                f"another process is listening on {path}; choose another path for --socket, or stop that process"
+            )
     os.unlink(path)
 
 
 def main(arguments: Optional[list[str]] = None) -> NoReturn:
     """Serves until told to stop, and ends the process."""
-    parser = argparse.ArgumentParser(prog="platform-server", description="Answers predictions of a saved model.")
+    parser = argparse.ArgumentParser(prog="platform-server", description="Serve predictions from a saved model.")
     parser.add_argument("--version", action="version", version=__version__)
     parser.add_argument(
         "--model-path",
@@ -103,30 +105,29 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         "--concurrency",
         type=_count,
         default=1,
-        help="predictions computed at once; more than one only where the model allows it (default: %(default)s)",
+        help="number of concurrent model calls; above 1 the model must be thread-safe (default: %(default)s)",
     )
     parser.add_argument(
-        "--largest-body-mib", type=int, default=16, help="largest request that is read (default: %(default)s)"
+        "--largest-body-mib", type=int, default=16, help="maximum size of a request body (default: %(default)s)"
     )
     parser.add_argument(
         "--ready-within",
         metavar="SECONDS",
         type=above_nought,
-        help="end if the model is not ready by then, so that whoever started this knows "
-        "(default: as it was registered, else 600)",
+        help="exit with an error if loading takes longer (default: the registered value, or 600)",
     )
     parser.add_argument(
         "--drain-seconds",
         type=float,
         default=PLATFORM_DRAIN_SECONDS if own_socket else 0.0,
-        help="after SIGTERM: how long to answer on, as not ready, until nobody sends more "
-        "(default: %(default)s; 5 on the platform's own socket)",
+        help="how long to keep serving after SIGTERM while reporting not ready (default: %(default)s; 5 on the "
+        "platform's own socket)",
     )
     parser.add_argument(
         "--drift-seconds",
         type=float,
         default=60.0,
-        help="how often what is asked is compared with what the model was trained on; 0: never (default: %(default)g)",
+        help="interval between drift checks; 0 disables them (default: %(default)g)",
     )
     given = parser.parse_args(arguments)
     # Threads of a model's libraries that wait for each other by spinning take the processor from those that

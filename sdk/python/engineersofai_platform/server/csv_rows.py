@@ -76,7 +76,9 @@ def _read(text: str, inputs: dict[str, Any], selected: Sequence[str], label: Opt
     if unused := [name for name in sheet.columns if name not in names and name != label]:
         sheet.notes.append(f"ignored columns: {', '.join(unused)}")
     if sheet.lines[-1] - sheet.lines[0] >= len(rows):
-        sheet.notes.append(f"{len(rows)} rows in lines {sheet.lines[0]} to {sheet.lines[-1]}; empty rows get no answer")
+        sheet.notes.append(
+            f"{len(rows)} rows in lines {sheet.lines[0]} to {sheet.lines[-1]}; empty rows get no prediction"
+        )
     return CsvRows(rows, labels, sheet.notes)
 
 

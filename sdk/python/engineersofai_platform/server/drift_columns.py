@@ -74,7 +74,7 @@ def input_columns(references: list[dict[str, Any]], taken: Inputs) -> list[Watch
     if taken.kind == "tensor":
         width = (taken.described["shape"][1:] or [1])[0]
         if width >= 0 and min(width, MOST_COLUMNS) != len(references):
-            say(f"inputs are not watched for drift: the reference has {len(references)} columns, the model {width}")
+            say(f"inputs are not monitored for drift: the reference has {len(references)} columns, the model {width}")
             return []
         columns = [Column({**taken.described, "name": one["name"]}) for one in references]
     places = {column.name: place for place, column in enumerate(columns)}
@@ -85,7 +85,7 @@ def input_columns(references: list[dict[str, Any]], taken: Inputs) -> list[Watch
     for reference, place in zip(references, found):
         column = columns[place] if columns and place is not None else None
         if place is None or column is not None and column.is_optional:
-            say(f"column {reference['name']} is not watched for drift: the model does not use it")
+            say(f"column {reference['name']} is not monitored for drift: the model does not use it")
         elif is_watched(reference) and place < MOST_COLUMNS:
             watched.append(WatchedColumn(reference, reference["name"] or "input", place, column))
     return watched

@@ -125,7 +125,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Answering:
         if manifest.get("format") != "files":
             if not manifest.get("module"):
                 raise PlatformError(
-                    f"only the weights of {manifest.get('class')} were kept ({manifest.get('module_error')}); "
+                    f"only the weights of {manifest.get('class')} were saved ({manifest.get('module_error')}); "
                     "register a module that can be pickled, or one made by torch.jit.script"
                 )
             path = os.path.join(os.path.dirname(path), manifest["module"])
@@ -133,7 +133,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Answering:
         model = torch.load(path, map_location=device, weights_only=False)
     if not isinstance(model, torch.nn.Module):
         raise PlatformError(
-            f"{os.path.basename(path)} holds no model but {type(model).__name__}; save the model itself: "
+            f"{os.path.basename(path)} contains {type(model).__name__}, not a model; save the model itself: "
             "torch.save(model, path), or torch.jit.script(model).save(path)"
         )
     if not type(model).__module__.startswith("torch.fx"):

@@ -312,7 +312,7 @@ def _network(model: Any, tokenizer: Any, pictures: Any, device: str) -> Answerin
             given = inputs if isinstance(inputs, dict) else {model.main_input_name: inputs}
             return states({name: torch.as_tensor(numpy.asarray(numbers)) for name, numbers in given.items()})
         if tokenizer is None:
-            raise Refused("the model was registered without a tokenizer: it takes token ids, and no text")
+            raise Refused("the model was registered without a tokenizer: send token ids instead of text")
         texts = list(inputs)
         # Without a token for padding, texts of different lengths cannot go through at once.
         size = _at_once(texts, MOST_AT_ONCE) if tokenizer.pad_token is not None else 1
@@ -338,10 +338,10 @@ def _network(model: Any, tokenizer: Any, pictures: Any, device: str) -> Answerin
         )
     if pictures is not None:
         return Answering(predict, proposals=[(_learned.TEXTS[0], [media.PICTURE])], answers_rows_alone=None)
-    hint = "it takes token ids and no text; register it again with tokenizer=, or as a pipeline"
+    hint = "it accepts only token ids; register it again with tokenizer=, or as a pipeline"
     if getattr(model, "main_input_name", "input_ids") != "input_ids":
-        hint = "nothing was saved that prepares its input; register it again with tokenizer= its processor"
-    return Answering(predict, proposals=[], hint=f"{hint}, or with example= what it takes as it is")
+        hint = "it has no preprocessor; register it again with its processor as tokenizer="
+    return Answering(predict, proposals=[], hint=f"{hint}, or with preprocessed input as example=")
 
 
 def classified(logits: Any, config: Any) -> Any:

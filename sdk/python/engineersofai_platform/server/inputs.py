@@ -55,7 +55,7 @@ def rows_of(body: Any, taken: Optional[Inputs] = None) -> list[Any]:
         body = _named(body["columns"], body["data"])
     if not isinstance(body, list):
         given = "an object with " + ", ".join(sorted(map(str, body))) if isinstance(body, dict) else kind_of(body)
-        raise Refused(f"the body is {given}; allowed are {FORMS}")
+        raise Refused(f"the body is {given}; expected {FORMS}")
     if not body:
         raise Refused("there are no rows; give at least one")
     return taken.without_names(body)
@@ -65,7 +65,7 @@ def _named(columns: Any, data: Any) -> list[dict[str, Any]]:
     """Rows as `DataFrame.to_json(orient="split")` has them."""
     is_table = isinstance(columns, list) and isinstance(data, list)
     if not is_table or not all(isinstance(row, list) and len(row) == len(columns) for row in data):
-        raise Refused("data must be a list of rows, each a list with a value for every one of columns")
+        raise Refused("data must be a list of rows, each a list with one value per column")
     require_unique(list(map(str, columns)))
     return [dict(zip(map(str, columns), row)) for row in data]
 

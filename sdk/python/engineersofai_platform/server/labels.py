@@ -31,7 +31,7 @@ MAX_CLASSES = 10_000
 def split(body: Any) -> tuple[Any, list[Any]]:
     """A request without its labels, and those."""
     if not isinstance(body, dict) or not isinstance(body.get("labels"), list):
-        raise Refused('the request has no labels; allowed is {"rows": [...], "labels": [...]}, a label for each row')
+        raise Refused('the request has no labels; expected {"rows": [...], "labels": [...]}, a label for each row')
     return {key: value for key, value in body.items() if key != "labels"}, body["labels"]
 
 
@@ -43,10 +43,10 @@ def known_classes(classes: Any, new_classes: list[str]) -> Optional[list[Any]]:
 def check(labels: list[Any], rows: int, classes: Optional[list[Any]]) -> None:
     """Refuses labels that would count as wrong answers only because of how they are written."""
     if len(labels) != rows:
-        raise Refused(f"the request has {rows} rows and {len(labels)} labels; allowed is a label for each row")
+        raise Refused(f"the request has {rows} rows and {len(labels)} labels; expected a label for each row")
     odd = [label for label in labels if _class_of(label) is None]
     if odd:
-        raise Refused(f"{odd[0]!r} is no label; allowed are texts, whole numbers, true and false")
+        raise Refused(f"{odd[0]!r} is not a valid label; expected a string, an integer or a boolean")
     known = _names(classes or [])
     unknown = [name for name in _resolved(labels, known) if name not in known]
     if known and unknown:
@@ -59,8 +59,9 @@ def _unknown_labels(unknown: list[str], rows: int, known: set[str]) -> Refused:
     hint = f" (did you mean {spellings[close[0]]!r}?)" if close else ""
     amount = "no label is" if len(unknown) == rows else f"the label in {len(unknown)} of {rows} rows is not"
     return Refused(
-        f"{amount} a class of the model: {_listed(unknown)}{hint}; allowed are {_listed(sorted(known))}. Nothing was "
-        "counted. Correct the labels, or declare a class that the model never learned with --new-class (?new_class=)"
+        f"{amount} a class of the model: {_listed(unknown)}{hint}; its classes are {_listed(sorted(known))}. Nothing "
+        "was counted. Correct the labels, or declare a class that the model never learned with --new-class "
+        "(?new_class=)"
     )
 
 
@@ -117,7 +118,7 @@ class Accuracy:
         """
         classes = [_class_of(answer) for answer in answers] if isinstance(answers, list) else []
         if len(classes) != len(labels) or None in classes:
-            raise Refused("the model does not answer each row with one class, so it has no accuracy")
+            raise Refused("the model does not predict one class per row, so it has no accuracy")
         with self._lock:
             known = self._predicted | _names([*classes, *(declared or [])])
             if len(known) <= MAX_CLASSES:

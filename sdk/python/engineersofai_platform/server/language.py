@@ -59,11 +59,11 @@ class Language:
     def tokens_of_chat(self, messages: list[dict[str, str]]) -> list[int]:
         """The tokens of a conversation, up to where the model's answer begins."""
         if not getattr(self._tokenizer, "chat_template", None):
-            raise Refused("the model's tokenizer has no chat template; ask /v1/completions with a prompt instead")
+            raise Refused("the model's tokenizer has no chat template; call /v1/completions with a prompt instead")
         try:
             text = self._tokenizer.apply_chat_template(messages, tokenize=False, add_generation_prompt=True)
         except Exception as error:  # a template raises what it likes about roles that it does not know
-            raise Refused(f"the model's chat template does not take these messages: {error}") from error
+            raise Refused(f"the model's chat template rejected these messages: {error}") from error
         return list(self._tokenizer(text, add_special_tokens=False)["input_ids"])
 
     def room(self, prompt: list[int], wanted: Optional[int]) -> int:

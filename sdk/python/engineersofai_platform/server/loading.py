@@ -43,12 +43,12 @@ def manifest_of(folder: str) -> dict[str, Any]:
             "registered model, with its manifest.json"
         ) from error
     except (ValueError, RecursionError) as error:
-        raise PlatformError(f"{path} is no manifest: {error}") from error
+        raise PlatformError(f"{path} is not a valid manifest: {error}") from error
     if not isinstance(manifest, dict):
-        raise PlatformError(f"{path} is no manifest: it holds {type(manifest).__name__} instead of an object")
+        raise PlatformError(f"{path} is not a valid manifest: it holds {type(manifest).__name__} instead of an object")
     sources = manifest.get("sources") or []
     if not isinstance(sources, list) or not all(isinstance(source, dict) for source in sources):
-        raise PlatformError(f"{path} is no manifest: its sources must be a list of objects")
+        raise PlatformError(f"{path} is not a valid manifest: its sources must be a list of objects")
     for what in ("path", "example", "module", "reference"):
         _refuse_outside(folder, what, manifest.get(what))
     for source in sources:
@@ -79,8 +79,8 @@ def _refuse_outside(folder: str, what: str, path: object) -> None:
         if found == root or found.startswith(os.path.join(root, "")):
             return
     raise PlatformError(
-        f"the manifest of this model is refused: {what} is {path!r}, which leads out of {folder}; allowed are "
-        "files of the model's own folder"
+        f"the manifest of this model is invalid: {what} is {path!r}, which is outside {folder}; all files must be "
+        "inside the model's folder"
     )
 
 
@@ -109,8 +109,8 @@ def answering_of(manifest: dict[str, Any], folder: str) -> Answering:
     loader = LOADERS.get(form)
     if loader is None:
         raise PlatformError(
-            f"the format {form!r} of this model is not known; allowed are {', '.join(sorted(LOADERS))}; "
-            "a newer platform-server may know it"
+            f"the format {form!r} of this model is unknown; expected one of {', '.join(sorted(LOADERS))}; a newer "
+            "platform-server may support it"
         )
     weights = os.path.join(folder, str(manifest.get("path") or "."))
     try:
@@ -118,8 +118,8 @@ def answering_of(manifest: dict[str, Any], folder: str) -> Answering:
     except ImportError as error:
         versions = sorted((manifest.get("versions") or {}).items())
         raise PlatformError(
-            f"this {manifest.get('framework')} model needs {error.name or error}, which is not installed here; "
-            f"it was registered with {', '.join(f'{name} {version}' for name, version in versions) or 'nothing named'}"
+            f"this {manifest.get('framework')} model needs {error.name or error}, which is not installed here; it was "
+            f"registered with {', '.join(f'{name} {version}' for name, version in versions) or 'no packages'}"
         ) from error
     except PlatformError:
         raise

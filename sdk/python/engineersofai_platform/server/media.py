@@ -31,21 +31,21 @@ def _bytes(value: Any, what: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError) as error:
-        raise Refused(f"a row is {value[:40]!r}, which is no base64; it must be {allowed}") from error
+        raise Refused(f"a row is {value[:40]!r}, which is not base64; it must be {allowed}") from error
 
 
 def picture(value: Any) -> Any:
     """A picture of Pillow's."""
     import PIL.Image  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    content = _bytes(value, "a picture")
+    content = _bytes(value, "an image")
     try:
         found = PIL.Image.open(io.BytesIO(content))
         if found.width * found.height > MOST_PIXELS:
-            raise Refused(f"a picture has {found.width} x {found.height} pixels; allowed are {MOST_PIXELS} in all")
+            raise Refused(f"an image has {found.width} x {found.height} pixels; the limit is {MOST_PIXELS} in total")
         return found.convert("RGB")
     except (OSError, ValueError, SyntaxError) as error:
-        raise Refused(f"a picture cannot be read: {error}") from error
+        raise Refused(f"cannot decode an image: {error}") from error
 
 
 def sound(value: Any) -> Any:
@@ -59,7 +59,9 @@ def sound(value: Any) -> Any:
             width, rate, channels = file.getsampwidth(), file.getframerate(), file.getnchannels()
             samples = numpy.frombuffer(file.readframes(file.getnframes()), types[width]).astype("float32")
     except (wave.Error, EOFError, KeyError) as error:
-        raise Refused(f"sound cannot be read: {error}; allowed are WAV files of 8, 16 or 32 bits") from error
+        raise Refused(
+            f"cannot decode the audio: {error}; expected a WAV file with 8, 16 or 32 bits per sample"
+        ) from error
     samples = samples / 128 - 1 if width == 1 else samples / float(1 << (8 * width - 1))
     return {"raw": samples.reshape(-1, channels).mean(axis=1), "sampling_rate": rate}
 

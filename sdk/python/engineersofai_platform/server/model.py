@@ -72,7 +72,7 @@ class Model:
             if not self.answering.judges_input:
                 raise
             # Whoever asks can do something about it, and it is no failure of the model's.
-            raise Refused(f"the model does not take this input: {error}") from error
+            raise Refused(f"the model rejected this input: {error}") from error
 
     def warnings(self, rows: Any) -> list[str]:
         """What the caller must know about the predictions for these rows."""
@@ -130,13 +130,13 @@ class Model:
             except Refused as error:
                 self.example = None
                 self.untried = f"the example that it was registered with cannot be sent as JSON: {error}"
-                say(f"served without a try: {self.untried}")
+                say(f"serving without a warm-up prediction: {self.untried}")
             else:
                 self._see(self.answer([part])[PREDICTIONS])
             return
         self.infer_signature()
         if self.untried is not None:
-            say(f"served without a try: {self.untried}")
+            say(f"serving without a warm-up prediction: {self.untried}")
 
     def infer_signature(self) -> None:
         """Probes a model without an example with made-up rows. Sets `untried` if it accepts none."""
@@ -156,11 +156,11 @@ class Model:
             self.taken, self.example = taken, rows
             self._see(answer)
             return
-        hint = self.answering.hint or f"nothing says what it takes; {WITHOUT_EXAMPLE}"
+        hint = self.answering.hint or f"its inputs cannot be inferred; {WITHOUT_EXAMPLE}"
         self.untried = f"it was registered without an example, and {hint}"
         if failure is not None:
             told = f"{type(failure).__name__}: {failure}".partition("\n")[0]
-            self.untried = f"it has no example, and does not answer a row made up for it ({told}); {WITHOUT_EXAMPLE}"
+            self.untried = f"it has no example, and fails on a synthetic row ({told}); {WITHOUT_EXAMPLE}"
 
     def _see(self, answer: Any) -> None:
         """What it answers with, where its registration did not say that."""

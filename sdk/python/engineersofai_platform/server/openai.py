@@ -65,12 +65,14 @@ def routes(serving: Serving) -> list[tuple[str, str, Callable[[Request], Awaitab
         def read(model: Model, content: Any) -> Asked:
             body = _body(model, content)
             if model.answering.embed is None:
-                raise Refused(f"{model.name} makes no embeddings; register a model of sentence-transformers for that")
+                raise Refused(
+                    f"{model.name} does not produce embeddings; register a sentence-transformers model for this route"
+                )
             _refuse_unknown(body, {"input", "encoding_format", "truncate_prompt_tokens"})
             texts = _texts(body.get("input"), "input")
             form = body.get("encoding_format", "float")
             if form not in ("float", "base64"):
-                raise Refused(f"encoding_format is {form!r}; allowed are float and base64")
+                raise Refused(f"encoding_format is {form!r}; expected float or base64")
             limit = model.answering.token_limit
             if limit is not None:
                 _check_length(texts, limit, body.get("truncate_prompt_tokens"))
@@ -118,7 +120,7 @@ def _refuse_unknown(body: dict[str, Any], known: set[str]) -> None:
     for name, value in body.items():
         # Clients also send the defaults of what they do not use.
         if name not in known | _HARMLESS and value not in (None, 0, False, [], {}, "", {"type": "text"}):
-            raise Refused(f"{name} is not supported here; allowed are {', '.join(sorted(known))}")
+            raise Refused(f"{name} is not supported here; the supported options are {', '.join(sorted(known))}")
 
 
 def _texts(given: Any, name: str) -> list[str]:
@@ -126,7 +128,7 @@ def _texts(given: Any, name: str) -> list[str]:
     if not isinstance(texts, list) or not texts or not all(isinstance(text, str) for text in texts):
         raise Refused(f"{name} must be text or a list of texts")
     if len(texts) > MOST_TEXTS:
-        raise Refused(f"{name} has {len(texts)} texts; allowed are {MOST_TEXTS}")
+        raise Refused(f"{name} has {len(texts)} texts; the limit is {MOST_TEXTS}")
     return texts
 
 
@@ -135,9 +137,7 @@ def _check_length(texts: list[str], limit: TokenLimit, truncate: Any) -> None:
     if truncate in (-1, limit.max_tokens):
         return
     if truncate:
-        raise Refused(
-            f"truncate_prompt_tokens is {truncate!r}; allowed is -1, for the model's {limit.max_tokens} tokens"
-        )
+        raise Refused(f"truncate_prompt_tokens is {truncate!r}; expected -1, for the model's {limit.max_tokens} tokens")
     excess = limit.excess(texts)
     if excess:
         raise Refused(f'{excess}; split long texts, or allow truncation with "truncate_prompt_tokens": -1')
@@ -158,7 +158,9 @@ class _Order:
     def __init__(self, model: Model, body: dict[str, Any], is_chat: bool) -> None:
         found: Optional[Language] = model.answering.language
         if found is None:
-            raise Refused(f"{model.name} writes no text; register a causal language model with its tokenizer for that")
+            raise Refused(
+                f"{model.name} does not generate text; register a causal language model with its tokenizer for that"
+            )
         self.language = found
         limit = {"max_tokens", "max_completion_tokens"} if is_chat else {"max_tokens"}
         _refuse_unknown(body, {"messages" if is_chat else "prompt", "n", "stop", "stream", *limit, *_SAMPLING})
@@ -168,14 +170,14 @@ class _Order:
             self.prompts = [found.tokens_of(text) for text in _texts(body.get("prompt"), "prompt")]
         wanted = body.get("max_completion_tokens") or body.get("max_tokens")
         if wanted is not None and (type(wanted) is not int or wanted < 1):
-            raise Refused(f"max_tokens is {wanted!r}; it must be a whole number of 1 or more")
+            raise Refused(f"max_tokens is {wanted!r}; it must be a positive integer")
         # Without a limit a completion is short, and a chat as long as it takes.
         wanted = 16 if wanted is None and not is_chat else wanted
         self.rooms = [found.room(prompt, wanted) for prompt in self.prompts]
         self.stops = _texts(body["stop"], "stop") if body.get("stop") else []
         self.choices = body.get("n") or 1
         if type(self.choices) is not int or not 1 <= self.choices <= MOST_CHOICES:
-            raise Refused(f"n is {self.choices!r}; allowed are 1 to {MOST_CHOICES}")
+            raise Refused(f"n is {self.choices!r}; expected 1 to {MOST_CHOICES}")
         self.is_stream = bool(body.get("stream"))
         options = body.get("stream_options")
         self.tells_usage = isinstance(options, dict) and bool(options.get("include_usage"))

@@ -86,7 +86,7 @@ def _with_data(given: list[Any], tail: bytes) -> list[Any]:
             tensor, tail = {**tensor, "data": _unpacked(tail[:size], str(tensor.get("datatype")))}, tail[size:]
         tensors.append(tensor)
     if tail:
-        raise Refused(f"{len(tail)} bytes follow the JSON that no input's binary_data_size speaks of")
+        raise Refused(f"{len(tail)} bytes follow the JSON that no input's binary_data_size accounts for")
     return tensors
 
 
@@ -96,18 +96,18 @@ def _unpacked(data: bytes, kind: str) -> list[Any]:
     if kind != "BYTES":
         dtype = numpy.dtype(DATATYPES.get(kind, "uint8")).newbyteorder("<")
         if len(data) % dtype.itemsize:
-            raise Refused(f"{len(data)} bytes are no {kind}")
+            raise Refused(f"{len(data)} bytes is not a multiple of the size of {kind}")
         return numpy.frombuffer(data, dtype).tolist()  # type: ignore[no-any-return]
     # Each text after its length.
     texts, place = [], 0
     while place < len(data):
         end = place + 4 + int.from_bytes(data[place : place + 4], "little")
         if end > len(data):
-            raise Refused("the data of a BYTES input end within a text")
+            raise Refused("the data of a BYTES input ends in the middle of a string")
         try:
             texts.append(data[place + 4 : end].decode())
         except UnicodeDecodeError as error:
-            raise Refused(f"the data of a BYTES input are no UTF-8: {error}") from error
+            raise Refused(f"the data of a BYTES input is not UTF-8: {error}") from error
         place = end
     return texts
 
@@ -120,7 +120,7 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
         if not isinstance(tensor, dict) or not {"name", "shape", "datatype", "data"} <= set(tensor):
             raise Refused("each input needs name, shape, datatype and data")
         if tensor["datatype"] not in DATATYPES:
-            raise Refused(f"datatype {tensor['datatype']!r} is not known; allowed are {', '.join(DATATYPES)}")
+            raise Refused(f"datatype {tensor['datatype']!r} is unknown; expected one of {', '.join(DATATYPES)}")
         tensors[str(tensor["name"])] = _nested(tensor)
     if len({len(rows) for rows in tensors.values()}) > 1:
         raise Refused("the inputs differ in their first axis; give each row a value in every input")
@@ -170,7 +170,7 @@ def _nested(tensor: dict[str, Any]) -> list[Any]:
     # Flat, or nested as the shape is: nothing between.
     for _ in shape[1:] if data and isinstance(data[0], list) else []:
         if not all(isinstance(part, list) for part in flat):
-            raise Refused(f"the data of {tensor['name']} is nested in another way than its shape says")
+            raise Refused(f"the data of {tensor['name']} is nested differently from its shape")
         flat = [value for part in flat for value in part]
     if any(isinstance(value, (list, dict)) for value in flat):
         raise Refused(f"the data of {tensor['name']} is nested deeper than its shape says")

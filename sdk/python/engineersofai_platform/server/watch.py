@@ -162,7 +162,7 @@ class Watch:
         self._ended = threading.Event()
         self._gauge = Gauge(
             "platform_server_drift_psi",
-            "Population stability index of a column against the model's reference; above 0.25 it has moved.",
+            "Population stability index of a column against the model's reference; above 0.25 it has drifted.",
             ["column"],
             registry=registry,
         )
@@ -179,7 +179,7 @@ class Watch:
                     self._tell(pairs)
                     seconds = self._seconds
             except Exception as error:  # the model answers on, whatever is wrong with its reference
-                say(f"drift is not watched: {type(error).__name__}: {error}")
+                say(f"drift monitoring stopped: {type(error).__name__}: {error}")
                 return
 
     def _tell(self, pairs: list[tuple[Any, Any]]) -> None:
@@ -189,7 +189,7 @@ class Watch:
         for column in self._inputs + self._answers:
             name, is_answer = column.title, column in self._answers
             if is_answer and all(isinstance(one, dict) and column.keys[0] not in one for one in answers):
-                say(f"{name} is not watched for drift: the predictions have no such field", once=("field", name))
+                say(f"{name} is not monitored for drift: the predictions have no such field", once=("field", name))
                 continue
             found = drift.compare(column.reference, column.values(answers if is_answer else rows))
             metrics[f"drift/psi/{name}"] = found.index
@@ -197,7 +197,7 @@ class Watch:
             self._gauge.labels(name).set(found.index)
             if found.index > drift.MOVED:
                 moved += 1
-                say(f"column {name} has moved: {found.words} (PSI {found.index:.2f})", once=("drift", name))
+                say(f"column {name} has drifted: {found.words} (PSI {found.index:.2f})", once=("drift", name))
             self._ended.wait(PAUSE_SECONDS)
         metrics["drift/moved"] = moved
         self._recording.log(metrics)

@@ -41,8 +41,8 @@ def declared(sheet: Sheet, name: str, type_name: str, missing: Collection[str]) 
         return Format(STYLES.get(type_name, "date"), type_name, missing=missing)
     if type_name not in TYPES:
         raise TableError(
-            f"the type of the column {name!r} is {type_name!r}; "
-            f"allowed are {', '.join(TYPES)}, or a date pattern such as %Y%m"
+            f"the type of the column {name!r} is {type_name!r}; expected {', '.join(TYPES)}, or a date pattern such "
+            "as %Y%m"
         )
     found = Format(type_name, missing=missing)
     if type_name == "date":

@@ -197,7 +197,7 @@ fn resumes_at_step_6(line: &str) {
     ] {
         assert!(log.contains(text), "{text}: {log}");
     }
-    assert!(!log.contains("autolog left something out"), "{log}");
+    assert!(!log.contains("autolog skipped some values"), "{log}");
 }
 
 #[test]
