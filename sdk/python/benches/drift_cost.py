@@ -14,9 +14,9 @@ import time
 import pandas
 from sklearn.linear_model import LogisticRegression
 
-from engineersofai_platform import _signature
-from engineersofai_platform.server import inputs
-from engineersofai_platform.server.watch import Sample
+from engineersofai_platform._models import signatures
+from engineersofai_platform.server.monitoring.drift_monitor import Sample
+from engineersofai_platform.server.schema import inputs
 
 NAMES = [f"column {number}" for number in range(10)]
 
@@ -27,7 +27,7 @@ def table(rows: int) -> list[dict[str, float]]:
 
 def main() -> None:
     training = pandas.DataFrame(table(500))
-    model, described = LogisticRegression().fit(training, [0, 1] * 250), _signature.describe(training)
+    model, described = LogisticRegression().fit(training, [0, 1] * 250), signatures.describe(training)
 
     def cost(rows: int, requests: int) -> tuple[float, float]:
         """Microseconds that the watch adds to a request, and percent."""
@@ -36,7 +36,7 @@ def main() -> None:
         for _ in range(requests):
             start = time.thread_time()
             given = inputs.rows_of(json.loads(body))
-            answers = _signature.plain(model.predict(inputs.arrange(given, described)))
+            answers = signatures.plain(model.predict(inputs.arrange(given, described)))
             json.dumps({"predictions": answers})
             answered = time.thread_time()
             sample.add(given, answers)

@@ -18,8 +18,10 @@ def main(arguments: Optional[list[str]] = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform")
     parser.add_argument("--version", action="version", version=__version__)
     commands = parser.add_subparsers(dest="command", required=True)
-    sync = commands.add_parser("sync", help="upload the runs that were recorded offline")
-    sync.add_argument("--spool", help="spool folder to upload (default: $PLATFORM_SPOOL, or spool in $PLATFORM_HOME)")
+    sync_parser = commands.add_parser("sync", help="upload the runs that were recorded offline")
+    sync_parser.add_argument(
+        "--spool", help="spool folder to upload (default: $PLATFORM_SPOOL, or spool in $PLATFORM_HOME)"
+    )
     of_mlflow = commands.add_parser(
         "import-mlflow",
         help="import experiments, runs and models from an MLflow server or folder",
@@ -38,9 +40,9 @@ def main(arguments: Optional[list[str]] = None) -> int:
         from ._import.command import import_mlflow
 
         return import_mlflow(given.source, given.experiment, given.dry_run, given.json)
-    from . import _sync
+    from ._tracking.sync import sync
 
-    return _sync.sync(given.spool or _settings.spool_folder())
+    return sync(given.spool or _settings.spool_folder())
 
 
 if __name__ == "__main__":

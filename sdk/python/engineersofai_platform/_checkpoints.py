@@ -14,9 +14,11 @@ import re
 import time
 from typing import Any, NamedTuple, Optional
 
-from . import _artifacts, _ranks, _settings
+from . import _settings
+from ._distributed import ranks
 from ._errors import PlatformError, reason, say
-from ._journal import store_file
+from ._tracking import artifacts
+from ._tracking.journal import store_file
 
 MAX_FILES = 10_000
 # Seconds to wait before each further try to copy files that are still being written, as by another rank.
@@ -43,7 +45,7 @@ class SnapshotFile(NamedTuple):
 
 
 def _listing(paths: list[str]) -> list[tuple[str, str, int, int]]:
-    files = ((name, file, os.stat(file)) for path in paths for name, file in _artifacts.files_of(path, None))
+    files = ((name, file, os.stat(file)) for path in paths for name, file in artifacts.files_of(path, None))
     return [(name, file, about.st_size, about.st_mtime_ns // 1000) for name, file, about in files]
 
 
@@ -91,8 +93,8 @@ def _number(variable: str, default: int) -> int:
 def _rank_and_count() -> tuple[int, int]:
     """This process's rank, and the number of ranks."""
     # Workers of torch.multiprocessing.spawn have no variables of their own.
-    if _ranks.has_group():
-        return _ranks.rank(), _ranks.count()
+    if ranks.has_group():
+        return ranks.rank(), ranks.count()
     return _number("RANK", 0), _number("WORLD_SIZE", 1)
 
 

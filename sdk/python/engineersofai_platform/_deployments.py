@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from . import _process
-from ._asking import Unanswered, ask
+from ._client.api import Unanswered, ask
 from ._errors import PlatformError
 
 TYPE_CHECKING = False

@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 import os
 
-from ._artifacts import clean_name
-from ._asking import Asking, Unanswered
+from ._client.api import Asking, Unanswered
 from ._errors import PlatformError, reason
-from ._journal import sha256_of
+from ._tracking.artifacts import clean_name
+from ._tracking.journal import sha256_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

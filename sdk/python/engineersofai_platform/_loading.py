@@ -15,10 +15,10 @@ import sys
 import time
 
 from . import _settings
-from ._asking import Asking
+from ._client.api import Asking
+from ._client.transport import quoted
 from ._errors import PlatformError, reason
 from ._files import Artifact, fetch
-from ._http import quoted
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -90,11 +90,11 @@ def load_model(model: Union[str, ModelVersion], version: Optional[int] = None, *
 
 
 def _load(name: str, version: int, manifest: dict[str, Any], folder: str) -> LoadedModel:
-    from . import _borrowed
+    from ._models import isolation
     from .server import loading
 
     try:
-        with _borrowed.code_of(manifest, folder):
+        with isolation.code_of(manifest, folder):
             return LoadedModel(name, version, manifest, loading.model_of(manifest, folder))
     except PlatformError as error:
         missing = error.__cause__

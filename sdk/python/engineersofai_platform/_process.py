@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any, Optional
 
-    from ._engine import Engine
     from ._runs import Run
+    from ._tracking.engine import Engine
 
 lock = threading.RLock()
 open_runs: list[Run] = []
@@ -68,7 +68,7 @@ def engine_of_this_process() -> Engine:
     """Started with the first run."""
     global _engine
     if _engine is None:
-        from ._engine import Engine
+        from ._tracking.engine import Engine
 
         _engine = Engine()
         if hasattr(os, "register_at_fork"):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
-from ._asking import Asking, ask
+from ._client.api import Asking, ask
+from ._client.transport import quoted
 from ._errors import PlatformError, say
 from ._files import Artifact
-from ._http import quoted
 from ._registered import ModelVersion
 
 TYPE_CHECKING = False

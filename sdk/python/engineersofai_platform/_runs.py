@@ -11,7 +11,8 @@ import sys
 import threading
 import time
 
-from . import _process, _settings, _stopping
+from . import _process, _settings
+from ._distributed import stopping
 from ._errors import PlatformError, reason, say
 
 TYPE_CHECKING = False
@@ -21,9 +22,9 @@ if TYPE_CHECKING:
     from typing import Any, Callable, Optional, TypeVar, Union
 
     from ._checkpoints import Checkpoint
-    from ._engine import Engine
-    from ._recorder import Recorder
     from ._registered import ModelVersion
+    from ._tracking.engine import Engine
+    from ._tracking.recorder import Recorder
 
     T = TypeVar("T")
 
@@ -42,7 +43,7 @@ class Run:
         parent: Optional[str],
         system_metrics_seconds: float,
     ) -> None:
-        from ._recorder import Recorder
+        from ._tracking.recorder import Recorder
 
         self.id = identity
         self.name = name
@@ -90,7 +91,7 @@ class Run:
             buffer.append((_now_ns(), step, numbers))
             if len(buffer) > recorder.wake_entries:
                 recorder.pressed()
-            if _stopping.wanted:
+            if stopping.wanted:
                 self._save_before_stop()
         except Exception as error:
             say(
@@ -107,7 +108,7 @@ class Run:
         try:
             if not self._closed:
                 self._recorder.record("progress", done=_count(done), total=_count(total))
-                if _stopping.wanted:
+                if stopping.wanted:
                     self._save_before_stop()
         except Exception as error:
             say(f"log_progress skipped {done!r} of {total!r}: {error}", once="log_progress")
@@ -157,8 +158,8 @@ class Run:
         except OSError as error:
             # Training goes on, and the previous checkpoint still counts.
             say(f"checkpoint {', '.join(paths)} was not saved: {reason(error)}")
-        if _stopping.wanted and (shards is not None or not _checkpoints.sequence.expects_more()):
-            _stopping.saved()
+        if stopping.wanted and (shards is not None or not _checkpoints.sequence.expects_more()):
+            stopping.saved()
 
     def latest_checkpoint(self) -> Optional[Checkpoint]:
         """The `path` and `step` of the checkpoint that was logged last, or else restored; None without one."""
@@ -177,33 +178,33 @@ class Run:
         result. A stop then ends the ranks together at the next call, so any of them may save in between.
         """
         if all_ranks:
-            return _stopping.wanted_by_any_rank()
-        _stopping.listen()
-        return _stopping.wanted
+            return stopping.wanted_by_any_rank()
+        stopping.listen()
+        return stopping.wanted
 
     def before_stop(self, save: Callable[[], object]) -> None:
         """Has `save` called when `should_checkpoint` would say yes: by the next `log_metrics` or
         `log_progress`, so that it finds a whole step."""
         self._save = save
-        _stopping.listen()
+        stopping.listen()
 
     def _save_before_stop(self) -> None:
         save = self._save
         if save is None:
             return
         # What it logs itself must neither call it again nor let the stop go on.
-        _stopping.wanted = False
+        stopping.wanted = False
         begun_us = _now_ns() // 1000
         try:
             save()
             self._record_now("checkpoint", at_us=begun_us, step=None)
         except Exception as error:
             say(f"the before_stop callback failed: {type(error).__name__}: {error}")
-        _stopping.saved()
+        stopping.saved()
 
     def log_params(self, params: Mapping[str, Any]) -> None:
         """Keeps parameters; values other than text, numbers, booleans and None are kept as text."""
-        from ._recorder import batches, clean_key, clean_param
+        from ._tracking.recorder import batches, clean_key, clean_param
 
         try:
             cleaned = {clean_key(key): clean_param(value) for key, value in params.items()}
@@ -220,7 +221,7 @@ class Run:
 
     def set_tags(self, tags: Mapping[str, Any]) -> None:
         """Adds or changes tags."""
-        from ._recorder import batches
+        from ._tracking.recorder import batches
 
         try:
             cleaned = _clean_tags(tags)
@@ -235,12 +236,12 @@ class Run:
 
         `name` is its path among the artifacts of the run; by default the last part of `path`.
         """
-        from . import _artifacts
+        from ._tracking import artifacts
 
         if self._closed:
             self._say_closed()
             return
-        for relative, file in _artifacts.files_of(path, name):
+        for relative, file in artifacts.files_of(path, name):
             if not self._keep_artifact(relative, file):
                 # A full disk: the flusher tries again, and training goes on.
                 self._artifacts_waiting.append((relative, file))
@@ -275,9 +276,9 @@ class Run:
             self._say_closed()
             return
         try:
-            from . import _contents
+            from ._tracking import contents
 
-            path = _contents.write(kind, value, name, step, self._recorder.journal.files_folder)
+            path = contents.write(kind, value, name, step, self._recorder.journal.files_folder)
             self._record_now("artifact", **path)
         except Exception as error:
             say(f"log_{kind} skipped {name!r}: {_told(error)}", once=(kind, type(error)))
@@ -285,16 +286,16 @@ class Run:
     def log_note(self, text: str) -> None:
         """Adds a line with the time to the run's notes, its tag `note`."""
         try:
-            from . import _contents
+            from ._tracking import contents
 
-            self._notes = _contents.with_note(self._notes, str(text), _now_ns() // 10**9)
+            self._notes = contents.with_note(self._notes, str(text), _now_ns() // 10**9)
         except Exception as error:
             say(f"log_note skipped {type(text).__name__}: {_told(error)}", once="log_note")
             return
         self.set_tags({"note": self._notes})
 
     def _keep_artifact(self, relative: str, file: str) -> bool:
-        from ._journal import store_file
+        from ._tracking.journal import store_file
 
         try:
             address, size = store_file(self._recorder.journal.files_folder, file)
@@ -340,12 +341,12 @@ class Run:
 
         A server of it that is not ready within `ready_within_seconds` (600) is ended.
         """
-        from . import _models
+        from ._models import saving
         from ._registered import ModelVersion
 
         if self._closed:
             raise PlatformError(f"run {self.id} is closed; register models before the end of the run")
-        saved = _models.save(
+        saved = saving.save(
             model,
             name,
             self._recorder.journal.files_folder,
@@ -390,7 +391,8 @@ class Run:
     # Life and end.
 
     def _open(self, tags: Mapping[str, Any], swept: Mapping[str, Any], params: Optional[Mapping[str, Any]]) -> None:
-        from . import _provenance, _starting
+        from . import _starting
+        from ._tracking import provenance
 
         self._recorder.record_now(
             "open",
@@ -399,7 +401,7 @@ class Run:
             parent=self.parent,
             started_us=_now_ns() // 1000,
             context=_starting.context(),
-            provenance=None if self.parent else _provenance.collect(),
+            provenance=None if self.parent else provenance.collect(),
         )
         for given in (swept, params):
             if given:
@@ -415,7 +417,7 @@ class Run:
         if self._sample_seconds <= 0:
             return
         if self._system is None:
-            from ._system import FIRST_SAMPLE_SECONDS, System
+            from ._tracking.system_metrics import FIRST_SAMPLE_SECONDS, System
 
             self._system = System()
             self._next_sample = now + min(FIRST_SAMPLE_SECONDS, self._sample_seconds)
@@ -493,19 +495,19 @@ def _told(error: Exception) -> str:
 
 
 def _clean_metrics(metrics: Mapping[Any, Any]) -> dict[str, float]:
-    from ._recorder import clean_metrics
+    from ._tracking.recorder import clean_metrics
 
     return clean_metrics(metrics)
 
 
 def _clean_tags(tags: Mapping[Any, Any]) -> dict[str, str]:
-    from ._recorder import clean_key, clean_text
+    from ._tracking.recorder import clean_key, clean_text
 
     return {clean_key(key): clean_text(str(value)) for key, value in tags.items()}
 
 
 def _clean_step(step: Any) -> Optional[int]:
-    from ._recorder import clean_step
+    from ._tracking.recorder import clean_step
 
     cleaned = clean_step(step)
     if cleaned is None:

@@ -123,7 +123,7 @@ def training_run(
     if tags.get(_VISIBILITY, "tenant") != "tenant":
         _private.add(identity)
     if own:
-        from ._system import configure_agent
+        from ._tracking.system_metrics import configure_agent
 
         configure_agent(_settings.system_metrics_seconds(system_metrics_seconds))
     # What sets this run apart from the others of its sweep is always among what is compared.
@@ -136,7 +136,7 @@ def continue_steps(run: Run) -> None:
     server = None if _settings.agent_sends() else _settings.server()
     if server is None:
         return
-    from ._http import Client, Refused, Unreachable, quoted
+    from ._client.transport import Client, Refused, Unreachable, quoted
 
     try:
         client = Client(server)

@@ -15,7 +15,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, NamedTuple, Optional
 
-from . import _failures
+from ._distributed import failures
 from ._errors import PlatformError, say
 
 USAGE = "usage: python -m engineersofai_platform.launch torchrun|accelerate|deepspeed (SCRIPT | -m MODULE) [ARGS]"
@@ -150,7 +150,7 @@ def _launch(name: str, program: Program) -> int:
         return 128 + int(stop.sigval)
     except errors.ChildFailedError as error:
         with contextlib.suppress(OSError):
-            _failures.record(error, None)
+            failures.record(error, None)
         # torchrun has logged which worker failed. Its own traceback would only bury the worker's.
         code = int(error.get_first_failure()[1].exitcode)
         return code if code > 0 else 128 - code

@@ -148,9 +148,9 @@ def record(path: str) -> None:
     run = _settings.platform_run()
     if run is None:
         return
-    from ._engine import Engine
-    from ._journal import store_file
-    from ._recorder import Recorder
+    from ._tracking.engine import Engine
+    from ._tracking.journal import store_file
+    from ._tracking.recorder import Recorder
 
     engine = Engine()
     recorder = Recorder(engine.spool, _settings.check_run(run), engine.wake)

@@ -55,9 +55,9 @@ def _watch_failures() -> None:
         if error is None or hasattr(sys, "ps1") or "ipykernel" in sys.modules:
             return
         try:
-            from engineersofai_platform import _failures
+            from engineersofai_platform._distributed import failures
 
-            _failures.record(error, _rank())
+            failures.record(error, _rank())
         except Exception:
             pass
 

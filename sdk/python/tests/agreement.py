@@ -4,7 +4,8 @@ import numpy
 import pandas
 import pytest
 
-from engineersofai_platform import PlatformError, _signature
+from engineersofai_platform import PlatformError
+from engineersofai_platform._models import signatures
 
 
 def alike(given, wanted):
@@ -50,6 +51,6 @@ def assert_load_model_agrees(url, rows, rng):
     for body in [{"inputs": rows, "params": {}}, *bodies]:
         assert alike(url.ask(body, path)[1], wanted), body
     for given in [rows, *objects]:
-        assert alike(_signature.plain(loaded.predict(given)), wanted["predictions"]), given
+        assert alike(signatures.plain(loaded.predict(given)), wanted["predictions"]), given
         if has_probabilities:
-            assert alike(_signature.plain(loaded.predict_proba(given)), wanted["probabilities"]), given
+            assert alike(signatures.plain(loaded.predict_proba(given)), wanted["probabilities"]), given

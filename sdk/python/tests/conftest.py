@@ -8,7 +8,7 @@ import sys
 import textwrap
 
 import pytest
-from store import TOKEN, Store
+from fake_store import TOKEN, Store
 
 import engineersofai_platform
 

@@ -15,7 +15,7 @@ import time
 import pytest
 from conftest import PACKAGE
 
-from engineersofai_platform import _models
+from engineersofai_platform._models import saving
 
 PATIENCE_SECONDS = 180
 
@@ -91,7 +91,7 @@ class Server:
 
 def registered(folder, model, **options):
     """The folder of a model, as a registration leaves it in the store."""
-    saved = _models.save(model, "churn", str(folder / "files"), run="run-1", **options)
+    saved = saving.save(model, "churn", str(folder / "files"), run="run-1", **options)
     return laid_out(folder, saved.files)
 
 

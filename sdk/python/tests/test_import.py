@@ -8,14 +8,14 @@ import os
 from types import SimpleNamespace as Thing
 
 import pytest
-from platform_of_mlflow import Cut, FakePlatform, FakeSource
+from fake_mlflow import Cut, FakePlatform, FakeSource
 
 from engineersofai_platform._errors import PlatformError
 from engineersofai_platform._import import batch, runs, target
 from engineersofai_platform._import.command import Import
 from engineersofai_platform._import.count import compared
+from engineersofai_platform._import.progress import Tally
 from engineersofai_platform._import.source import Source, check
-from engineersofai_platform._import.tally import Tally
 
 PARENT, CHILD, GONE = "a" * 32, "b" * 32, "c" * 32
 MODEL = "m-" + "d" * 32

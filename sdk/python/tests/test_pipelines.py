@@ -18,7 +18,8 @@ import pyarrow
 import pytest
 
 import engineersofai_platform as platform
-from engineersofai_platform.pipelines import fingerprints, parameters, states
+from engineersofai_platform.pipelines import parameters
+from engineersofai_platform.pipelines.caching import fingerprints, states
 from engineersofai_platform.pipelines.values import Decoder, Encoder, stored_in, text_of
 
 
@@ -272,7 +273,9 @@ def test_a_local_package_is_part_of_the_requirements(line, script):
 
     def hashed(content):
         (script.folder / "lib" / "own.py").write_text(content)
-        return script("from engineersofai_platform.pipelines import code\nprint(code.packages('requirements.txt'))")[0]
+        return script(
+            "from engineersofai_platform.pipelines.caching import code\nprint(code.packages('requirements.txt'))"
+        )[0]
 
     assert hashed("1") == hashed("1") != hashed("2")
 
@@ -336,7 +339,9 @@ def test_the_code_of_a_step_is_what_it_uses(file, before, after, counts, script)
     def hashed(project):
         for name, text in project.items():
             (script.folder / name).write_text(text)
-        code = "import flow\nfrom engineersofai_platform.pipelines.code import Code\nprint(Code(flow.train).hash)"
+        code = (
+            "import flow\nfrom engineersofai_platform.pipelines.caching.code import Code\nprint(Code(flow.train).hash)"
+        )
         return script(code, RATE=project["RATE"], PYTHONDONTWRITEBYTECODE="1")[0]
 
     project = {**PROJECT, "RATE": "0.1"}

@@ -7,10 +7,11 @@ import random
 import pytest
 from serving import Server, registered
 
-from engineersofai_platform import _reference, _signature
-from engineersofai_platform.server import csv_rows, inputs
-from engineersofai_platform.server.columns import Refused
-from engineersofai_platform.server.drift_columns import input_columns
+from engineersofai_platform._models import drift_reference, signatures
+from engineersofai_platform.server.api import csv_rows
+from engineersofai_platform.server.monitoring.drift_columns import input_columns
+from engineersofai_platform.server.schema import inputs
+from engineersofai_platform.server.schema.columns import Refused
 from engineersofai_platform.tables import TableError, read_csv
 
 
@@ -158,14 +159,14 @@ def test_a_blank_cell_means_what_it_meant_in_training():
     import pandas
 
     trained = pandas.DataFrame({"filled": ["", "EU"] * 50, "gaps": [None, "EU"] * 50, "n": range(100)})
-    signature = csv_rows.with_empty_texts(_signature.describe(trained), _reference.profile(trained))
+    signature = csv_rows.with_empty_texts(signatures.describe(trained), drift_reference.profile(trained))
     assert csv_rows.read(b"filled,gaps,n\n,,1\n", signature).rows == [{"filled": "", "gaps": None, "n": 1}]
 
 
 def test_unused_columns_are_optional_and_not_monitored(tmp_path):
     table = read_csv(write(tmp_path, {"age": ["30", "40"] * 60, "deck": ["A", "B"] * 60}, ","))
     rows = table.to_pandas()
-    signature = _signature.describe(table.example(rows.head(3), unused=["deck"]))
+    signature = signatures.describe(table.example(rows.head(3), unused=["deck"]))
     assert list(inputs.arrange([{"age": 30}], signature).columns) == ["age", "deck"]
-    monitored = input_columns(_reference.profile(rows)["inputs"], inputs.Inputs(signature))
+    monitored = input_columns(drift_reference.profile(rows)["inputs"], inputs.Inputs(signature))
     assert [column.title for column in monitored] == ["age"]

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 
-from .._http import Refused
+from .._client.transport import Refused
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-    from .tally import Tally
+    from .progress import Tally
     from .target import Platform
 
 MOST_METRICS = 1000

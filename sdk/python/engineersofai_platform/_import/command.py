@@ -7,17 +7,17 @@ import sys
 from collections import deque
 
 from .. import _settings
+from .._client.transport import Refused, Unreachable
 from .._errors import PlatformError
-from .._http import Refused, Unreachable
-from .abreast import abreast
 from .count import Counts, compared
 from .files import Files
 from .ids import Ids, pairs
 from .models import Models
+from .parallel import abreast
+from .progress import Tally
 from .registry import Registry
 from .runs import Runs
 from .source import Source
-from .tally import Tally
 from .target import Platform, tags_of
 
 TYPE_CHECKING = False

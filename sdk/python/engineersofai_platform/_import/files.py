@@ -5,16 +5,16 @@ from __future__ import annotations
 import os
 import tempfile
 
+from .._client.transport import Refused
 from .._errors import PlatformError, reason
-from .._http import Refused
 from .target import OWN_FILES
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
+    from .progress import Tally
     from .source import Source
-    from .tally import Tally
     from .target import Platform
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .._http import Refused
+from .._client.transport import Refused
 from .ids import ORIGIN, UNFINISHED, WHOLE, Imported, pairs
 
 TYPE_CHECKING = False
@@ -11,9 +11,9 @@ if TYPE_CHECKING:
 
     from .files import Files
     from .ids import Ids
+    from .progress import Tally
     from .runs import Runs
     from .source import Source
-    from .tally import Tally
     from .target import Platform
 
 _STATUS = {"READY": "LOGGED_MODEL_READY", "FAILED": "LOGGED_MODEL_UPLOAD_FAILED"}

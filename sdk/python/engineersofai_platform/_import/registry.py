@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .._http import Refused
+from .._client.transport import Refused
 from .ids import ORIGIN, WHOLE, pairs
 from .models import YES
 from .target import tags_of
@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
     from .ids import Ids
     from .models import Models
+    from .progress import Tally
     from .source import Source
-    from .tally import Tally
     from .target import Platform
 
 _MODEL = "models:/"

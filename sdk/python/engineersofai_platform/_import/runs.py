@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .._http import Refused
+from .._client.transport import Refused
 from .batch import PARAMS, TAGS, Batch
 from .ids import ORIGIN, PARENT, UNFINISHED, WHOLE, Imported, pairs
 
@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
     from .files import Files
     from .ids import Ids
+    from .progress import Tally
     from .source import Source
-    from .tally import Tally
     from .target import Platform
 
 NAME = "mlflow.runName"

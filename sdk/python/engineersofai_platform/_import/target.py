@@ -11,8 +11,8 @@ import threading
 import time
 from urllib.parse import quote, urlencode
 
+from .._client.transport import Client, Refused, Unreachable
 from .._errors import PlatformError
-from .._http import Client, Refused, Unreachable
 from .ids import ORIGIN, WHOLE, Imported
 
 TYPE_CHECKING = False
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from .._settings import Server
     from .ids import Ids
-    from .tally import Tally
+    from .progress import Tally
 
 API = "/api/2.0/mlflow/"
 FILES = "/api/2.0/mlflow-artifacts/artifacts/"

@@ -8,7 +8,8 @@ import sys
 
 from .. import _settings
 from .._errors import PlatformError
-from . import script, states, variables
+from . import script, variables
+from .caching import states
 from .declaring import Pipeline
 
 

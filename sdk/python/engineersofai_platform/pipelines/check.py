@@ -7,7 +7,7 @@ import sys
 from .._errors import PlatformError
 from .._starting import training_run
 from . import script
-from .fingerprints import digest, fingerprint, shown
+from .caching.fingerprints import digest, fingerprint, shown
 from .values import Encoder, text_of
 
 # `FINGERPRINT_TAG` of the coordinator.

@@ -10,9 +10,10 @@ import tempfile
 import threading
 import time
 
-from .. import _http, _settings
+from .. import _settings
+from .._client import transport
 from .._errors import PlatformError, say
-from .._journal import sha256_of
+from .._tracking.journal import sha256_of
 from .results import StoredResult, metrics_of
 from .saving import DEPENDENCIES, DOCUMENT, RESULT_TAG
 from .values import Decoder, Encoder
@@ -32,7 +33,7 @@ FIRST_PAUSE_SECONDS, LONGEST_PAUSE_SECONDS = 0.1, 5.0
 class Refusal(PlatformError):
     """The platform has said no."""
 
-    def __init__(self, refused: _http.Refused) -> None:
+    def __init__(self, refused: transport.Refused) -> None:
         super().__init__(refused.with_allowed())
         self.status = refused.status
 
@@ -49,16 +50,16 @@ class Connection:
         self.folder = tempfile.mkdtemp(prefix="platform-pipeline-")
         atexit.register(shutil.rmtree, self.folder, ignore_errors=True)
 
-    def _patiently(self, request: Callable[[_http.Client], T]) -> T:
+    def _patiently(self, request: Callable[[transport.Client], T]) -> T:
         if not hasattr(self._own, "client"):
-            self._own.client = _http.Client(self._server)
+            self._own.client = transport.Client(self._server)
         until, pause = time.monotonic() + PATIENCE_SECONDS, FIRST_PAUSE_SECONDS
         while True:
             try:
                 return request(self._own.client)
-            except _http.Refused as refused:
+            except transport.Refused as refused:
                 raise Refusal(refused) from None
-            except _http.Unreachable as error:
+            except transport.Unreachable as error:
                 if time.monotonic() >= until:
                     raise PlatformError(f"no response from the platform at {self._server.url}: {error}") from None
                 if pause == LONGEST_PAUSE_SECONDS:
@@ -88,7 +89,7 @@ class Connection:
     def upload(self, folder: str, sha256: str) -> None:
         """Stores the file of this name, unless the platform has it."""
 
-        def put(client: _http.Client) -> None:
+        def put(client: transport.Client) -> None:
             if client.call("HEAD", f"/v1/blobs/{sha256}")[0] != 200:
                 with open(os.path.join(folder, sha256), "rb") as file:
                     size = os.fstat(file.fileno()).st_size
@@ -107,12 +108,12 @@ class Connection:
         """The path of a stored file, which is downloaded once."""
         path = os.path.join(self.folder, os.path.basename(sha256))
 
-        def download(client: _http.Client) -> None:
+        def download(client: transport.Client) -> None:
             partial = f"{path}.{threading.get_ident()}"
             with open(partial, "w+b") as file:
-                client.fetch(f"/v1/blobs/{_http.quoted(sha256)}", file)
+                client.fetch(f"/v1/blobs/{transport.quoted(sha256)}", file)
             if sha256_of(partial) != sha256:
-                raise _http.Unreachable("a downloaded result failed its checksum")
+                raise transport.Unreachable("a downloaded result failed its checksum")
             os.replace(partial, path)
 
         if not os.path.exists(path):

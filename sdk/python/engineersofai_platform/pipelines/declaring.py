@@ -146,7 +146,7 @@ class Pipeline:
             return Remote(self, run).drive(arguments)
         if run is None and _settings.server() is not None:
             if hasattr(sys.modules["__main__"], "__file__"):
-                from .submitting import submit
+                from .submission import submit
 
                 return submit(self, arguments)
             say(f"pipeline {self.name} runs in this process: to run it on the platform, put it into a file")

@@ -8,8 +8,9 @@ import time
 from .. import _process
 from .._errors import PlatformError, say
 from .._starting import training_run
-from . import code, deploying, fingerprints, saving, script, states, variables
-from .cache import Cache, History
+from . import deployments, saving, script, variables
+from .caching import code, fingerprints, states
+from .caching.lookup import Cache, History
 from .connection import Connection, Refusal
 from .requests import Request, Requests
 from .results import Result, StepFailed, class_named, failure
@@ -63,7 +64,7 @@ class Remote:
 
     def deploy(self, asked: dict[str, Any]) -> Deployment:
         """Deploys a model, and waits for the decision."""
-        return deploying.decide(self._connection, self._run, self._pipeline.name, asked)
+        return deployments.decide(self._connection, self._run, self._pipeline.name, asked)
 
     def run(self, step: Step, calls: Iterable[Call], count: int) -> list[Result]:
         """Gets the result of each call. After a failure it starts no more, and lets those end that have started."""

@@ -9,8 +9,9 @@ import tempfile
 from contextlib import nullcontext
 
 from .._errors import PlatformError, say
-from . import code, fingerprints, script, variables
-from .states import INPUTS
+from . import script, variables
+from .caching import code, fingerprints
+from .caching.states import INPUTS
 from .step import GLOBALS
 from .values import Encoder, text_of
 

@@ -15,9 +15,10 @@ import time
 from .. import _process
 from .._errors import PlatformError
 from .._starting import lending, training_run
-from . import dependencies, saving, script
-from .states import INPUTS, MANIFEST, manifest
-from .tracing import Trace
+from . import saving, script
+from .caching import dependencies
+from .caching.states import INPUTS, MANIFEST, manifest
+from .caching.tracing import Trace
 from .values import Decoder
 
 TYPE_CHECKING = False

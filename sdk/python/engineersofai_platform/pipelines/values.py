@@ -12,7 +12,7 @@ import os
 import sys
 
 from .._errors import PlatformError
-from .._journal import store_file
+from .._tracking.journal import store_file
 from . import script
 
 TYPE_CHECKING = False

@@ -17,9 +17,10 @@ import re
 import sys
 import types
 
-from .. import _code
 from .._errors import PlatformError
-from . import script, sources
+from .._models import bundling
+from . import script
+from .caching import sources
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ def _all() -> Iterator[tuple[Name, Any]]:
     for module, namespace in script.namespaces():
         file = str(namespace.get("__file__"))
         is_own = file.startswith(script.ROOT + os.sep) and "-packages/" not in file
-        if not is_own or namespace.get("__name__") != module or module.startswith(_code.OWN):
+        if not is_own or namespace.get("__name__") != module or module.startswith(bundling.OWN):
             continue
         for name, value in list(namespace.items()):
             if not name.startswith("__"):
@@ -94,14 +95,14 @@ def _script(*functions: str) -> tuple[set[str], set[str], set[str]]:
         return set(), set(), set()
     tree = script.parsed(main["__file__"])
     kept = sources.statements(main["__file__"], sources.decorators(main), functions)
-    used = {name for one in kept if not script.is_main_guard(one) for name in _code.used(one)}
+    used = {name for one in kept if not script.is_main_guard(one) for name in bundling.used(one)}
     modified = set(re.findall(r"\w+", " ".join(one for one in _targets(ast.walk(tree)) if not one.isidentifier())))
     return used | (sources.strings(kept) if "globals" in used else set()), sources.strings([tree]), modified
 
 
 def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
     """Each variable that the step's process would not have: its name, whether it was modified in place, its value."""
-    if baseline is None or step.function.__module__.startswith(_code.OWN):
+    if baseline is None or step.function.__module__.startswith(bundling.OWN):
         return
     used, literals, modified = _script(step.name, sources.ANY_NAME)
     modules = {module for module, _, _ in baseline}

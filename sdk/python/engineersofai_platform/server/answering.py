@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from .._errors import PlatformError
-from . import forests
+from .backends import forests
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any, Optional
 
-    from .._learned import Proposal
-    from .language import Language
-    from .truncation import TokenLimit
+    from .._models.introspection import Proposal
+    from .backends.generation import Language
+    from .backends.truncation import TokenLimit
 
     Predict = Callable[[Any], Any]
 

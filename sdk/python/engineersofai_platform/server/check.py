@@ -29,8 +29,8 @@ from .. import training_run
 from .._errors import PlatformError
 from .child import Child
 from .command import LONGEST_SOCKET_PATH_BYTES, above_nought
-from .inputs import Inputs
 from .loading import manifest_of, ready_within_seconds
+from .schema.inputs import Inputs
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -136,7 +136,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     try:
         import uvicorn
 
-        from .application import Serving, application
+        from .api.application import Serving, application
     except ImportError as error:
         say(f"error: platform-server needs {error.name}; install it with: pip install 'engineersofai-platform[server]'")
         sys.exit(1)

@@ -14,13 +14,13 @@ import os
 import sys
 from importlib.machinery import ModuleSpec
 
-from .._code import bound
 from .._errors import PlatformError, reason
-from .._models import EXAMPLE, MANIFEST
+from .._models.bundling import bound
+from .._models.saving import EXAMPLE, MANIFEST
 from .answering import Answering
-from .formats import LOADERS
-from .inputs import Refused, rows_of
+from .backends.loaders import LOADERS
 from .model import Model
+from .schema.inputs import Refused, rows_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

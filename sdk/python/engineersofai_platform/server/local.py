@@ -14,10 +14,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from .._errors import PlatformError, say
-from .._signature import describe, is_table, plain
-from . import columns
-from .inputs import ROWS, Inputs, Refused, require_unique, rows_of
+from .._models.signatures import describe, is_table, plain
 from .model import PREDICTIONS, PROBABILITIES, Model
+from .schema import columns
+from .schema.inputs import ROWS, Inputs, Refused, require_unique, rows_of
 
 _REQUEST_KEYS = {*ROWS, "columns", "data", "index", "dataframe_split", "params"}
 

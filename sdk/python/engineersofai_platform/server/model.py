@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 
-from .. import _learned
 from .._errors import say
-from .._signature import describe, plain
-from . import media
+from .._models import introspection
+from .._models.signatures import describe, plain
 from .answering import Answering
-from .inputs import Inputs, Refused, example_body, rows_of
+from .schema import media
+from .schema.inputs import Inputs, Refused, example_body, rows_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ class Model:
         for described, rows in self._proposals():
             try:
                 answer = answers(described, rows)
-                taken = Inputs(_learned.settled(described, rows, answers), self.answering.computes_with_floats)
+                taken = Inputs(introspection.settled(described, rows, answers), self.answering.computes_with_floats)
             except Exception as error:  # whatever a model raises that takes something else
                 failure = failure or error
                 continue
@@ -169,10 +169,10 @@ class Model:
 
     def _proposals(self) -> Any:
         if self.inputs is not None:
-            return [(self.inputs, rows) for rows in _learned.rows_for(self.inputs)]
+            return [(self.inputs, rows) for rows in introspection.rows_for(self.inputs)]
         if self.answering.proposals is not None:
             return self.answering.proposals
-        return _learned.proposals(self.answering.model) if self.answering.model is not None else ()
+        return introspection.proposals(self.answering.model) if self.answering.model is not None else ()
 
 
 def _any_length(described: Optional[dict[str, Any]]) -> Optional[dict[str, Any]]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Optional, Union
 
 from .._errors import reason
-from .._signature import FORMATS, UNUSED
+from .._models.signatures import FORMATS, UNUSED
 from . import files, inference
 from .cells import is_plain_number
 from .files import Sheet, TableError

@@ -146,10 +146,10 @@ fn a_script_speaks_tls_to_whichever_coordinator_answers() {
     let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sdk/python");
     let ask = |authority: &str| {
         let script = format!(
-            "from engineersofai_platform import _http, _settings\n\
+            "from engineersofai_platform import _settings; from engineersofai_platform._client import transport\n\
              server = _settings.server()\n{authority}\n\
-             print(_http.Client(server).call('GET', '/v1/whoami'))\n\
-             print(_http.Client(server).call('PUT', '/v1/blobs/{EMPTY}', b''))"
+             print(transport.Client(server).call('GET', '/v1/whoami'))\n\
+             print(transport.Client(server).call('PUT', '/v1/blobs/{EMPTY}', b''))"
         );
         let mut python = Command::new("python3");
         python

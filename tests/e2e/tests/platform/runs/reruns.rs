@@ -37,7 +37,7 @@ fn a_rerun_has_the_code_and_the_flags_of_the_original() {
 
     // The SDK reads the revision by its own code on a laptop.
     let sdk = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/python");
-    let reads = "import json; from engineersofai_platform import _provenance; print(json.dumps(_provenance.collect()['git']))";
+    let reads = "import json; from engineersofai_platform._tracking import provenance; print(json.dumps(provenance.collect()['git']))";
     std::fs::write(folder.join("train.py"), reads).unwrap();
     let by_sdk: Value = finish(
         Command::new("python3")

@@ -1,0 +1,333 @@
+"""How each library trains, and what it tells of it. Loaded by `autolog`, which calls these once a library is there."""
+
+from __future__ import annotations
+
+import os
+import random
+import sys
+from types import FunctionType
+
+from . import checkpoints
+from .patching import change, guarded, watched
+from .runs import log_metric, log_params
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import Any, Optional
+
+    from .._runs import Run
+
+# Rows for which a trained model is asked, so that its score costs next to nothing beside the training.
+SCORED_ROWS = 1000
+_LEARNERS = ("sklearn", "imblearn", "xgboost", "lightgbm")
+
+
+def _simple(values: dict[str, Any]) -> dict[str, Any]:
+    """What says something in a table of runs: no objects, and nothing that was left to the library."""
+    known = {str(name): value for name, value in values.items() if isinstance(value, (bool, int, float, str))}
+    # NaN stands for what is missing.
+    return {name: value for name, value in known.items() if value == value}
+
+
+def _number(value: Any) -> Optional[float]:
+    try:
+        return float(value)
+    except Exception:  # text, None, or a tensor of several elements
+        return None
+
+
+# scikit-learn, and whatever else trains by the `fit` of its estimators.
+
+
+def _patch_sklearn(module: Any) -> None:
+    """Changes the estimators that are there, and those that come: most are only imported when they are used."""
+    base = module.BaseEstimator
+    former = vars(base).get("__init_subclass__")
+
+    def __init_subclass__(cls: Any, /, **options: Any) -> None:
+        if former is not None:
+            former.__func__(cls, **options)
+        else:
+            super(base, cls).__init_subclass__(**options)
+        guarded(_patch_estimator, cls)
+
+    change(base, "__init_subclass__", classmethod(__init_subclass__))
+    known = base.__subclasses__()
+    for kind in known:
+        _patch_estimator(kind)
+        known += [one for one in kind.__subclasses__() if one not in known]
+
+
+def _patch_estimator(kind: Any) -> None:
+    fit = vars(kind).get("fit")
+    if isinstance(fit, FunctionType) and kind.__module__.partition(".")[0] in _LEARNERS:
+        change(kind, "fit", watched(fit, _about_estimator, finish=_finish_estimator))
+
+
+def _inner(estimator: Any) -> list[Any]:
+    """The models that it was given: those of a search or a vote, and not the trees that a forest makes itself."""
+    given = estimator.get_params(deep=False)
+    named = [one for _, one in given.get("steps") or given.get("estimators") or []]
+    return [one for one in [*named, given.get("estimator")] if hasattr(one, "fit")]
+
+
+def _class_of(estimator: Any) -> str:
+    """`SVC`, `Pipeline(StandardScaler, SVC)`, `GridSearchCV(SVC)`."""
+    names = [_class_of(one) for one in _inner(estimator)]
+    return type(estimator).__name__ + (f"({', '.join(names)})" if names else "")
+
+
+def _about_estimator(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
+    estimator = arguments[0]
+    if not hasattr(estimator, "predict") and not hasattr(estimator, "fit_predict"):
+        # It only prepares data.
+        return None
+    last = estimator.steps[-1][1] if getattr(estimator, "steps", None) else estimator
+    return {
+        **_simple(estimator.get_params()),
+        "model_class": _class_of(estimator),
+        "is_one_model": not _inner(last),
+        "resumable_model": estimator if getattr(last, "warm_start", False) else None,
+    }
+
+
+def _finish_estimator(run: Run, arguments: Any, options: Any) -> None:
+    estimator = arguments[0]
+    last = estimator.steps[-1][1] if getattr(estimator, "steps", None) else estimator
+    series = {
+        "loss": getattr(last, "loss_curve_", None),
+        "train_score": getattr(last, "train_score_", None),
+        "validation_score": getattr(last, "validation_scores_", getattr(last, "validation_score_", None)),
+        "mean_test_score": (getattr(last, "cv_results_", None) or {}).get("mean_test_score"),
+    }
+    for name, values in series.items():
+        for step, value in enumerate(values if values is not None else ()):
+            log_metric(run, name, value, step)
+    for name in ("best_score", "inertia", "oob_score"):
+        if (value := _number(getattr(last, name + "_", None))) is not None:
+            log_metric(run, name, value)
+    best = _simple(getattr(last, "best_params_", None) or {})
+    if best:
+        log_params(run, {f"best_{name}": value for name, value in best.items()})
+    given = dict(zip(("X", "y"), arguments[1:]), **options)
+    if given.get("y") is not None and hasattr(estimator, "score"):
+        log_metric(run, "training_score", estimator.score(_scored_rows(given["X"]), _scored_rows(given["y"])))
+
+
+def _scored_rows(data: Any) -> Any:
+    """A seeded random sample. The first rows, or every n-th, may all be of one class."""
+    count = data.shape[0] if hasattr(data, "shape") else len(data)
+    if count <= SCORED_ROWS:
+        return data
+    places = sorted(random.Random(0).sample(range(count), SCORED_ROWS))
+    return sys.modules["sklearn.utils"]._safe_indexing(data.tocsr() if hasattr(data, "tocsr") else data, places)
+
+
+# XGBoost and LightGBM: their own `train`, which their estimators call, too.
+
+
+def _patch_train(module: Any, callback: Callable[[Run], Any]) -> None:
+    train = module.train
+
+    def about(arguments: Any, options: Any) -> dict[str, Any]:
+        params = arguments[0] if arguments else options.get("params")
+        rounds = arguments[2] if len(arguments) > 2 else options.get("num_boost_round")
+        known = _simple({**dict(params or {}), "num_boost_round": rounds})
+        return {**known, "model_class": f"{module.__name__}.Booster"}
+
+    def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
+        return {**options, "callbacks": [*(options.get("callbacks") or ()), callback(run)]}
+
+    changed = watched(train, about, prepare=prepare)
+    for name, one in list(sys.modules.items()):
+        # Its own modules have imported the function by name.
+        if name.partition(".")[0] == module.__name__ and vars(one).get("train") is train:
+            change(one, "train", changed)
+
+
+def _patch_xgboost(module: Any) -> None:
+    base: Any = module.callback.TrainingCallback
+
+    class Logged(base):  # type: ignore[misc]
+        """Logs what each round was evaluated with."""
+
+        def __init__(self, run: Run) -> None:
+            super().__init__()
+            self._run = run
+
+        def after_iteration(self, model: Any, epoch: int, evals_log: Any) -> bool:
+            """Called by XGBoost; True would end the training."""
+            guarded(self._log, epoch, evals_log)
+            return False
+
+        def _log(self, epoch: int, evaluated: Any) -> None:
+            found = {f"{data}_{name}": _last(values) for data, of in evaluated.items() for name, values in of.items()}
+            self._run.log_metrics(found, step=epoch)
+
+    _patch_train(module, Logged)
+
+
+def _last(values: Any) -> Any:
+    # With a deviation behind it where it comes from a cross validation.
+    return values[-1][0] if isinstance(values[-1], tuple) else values[-1]
+
+
+def _patch_lightgbm(module: Any) -> None:
+    def logged(run: Run) -> Any:
+        def log(env: Any) -> None:
+            run.log_metrics({f"{one[0]}_{one[1]}": one[2] for one in env.evaluation_result_list or ()}, env.iteration)
+
+        return lambda env: guarded(log, env)
+
+    _patch_train(module, logged)
+
+
+# PyTorch Lightning and Transformers: a trainer that tells its callbacks.
+
+
+def _is_first_process() -> bool:
+    """Of the processes that train one model together, one logs."""
+    return all(os.environ.get(name, "0") in ("", "0") for name in ("RANK", "LOCAL_RANK", "NODE_RANK"))
+
+
+def _numbers(values: dict[str, Any], without: Iterable[str] = ()) -> dict[str, float]:
+    found = {name: _number(value) for name, value in values.items() if name not in without}
+    return {name: value for name, value in found.items() if value is not None}
+
+
+def _patch_lightning(module: Any) -> None:
+    callbacks: Any = sys.modules[module.__name__.partition(".trainer")[0] + ".callbacks"]
+    base: Any = callbacks.Callback
+
+    class Logged(base):  # type: ignore[misc]
+        """Logs what the module logs: by step what it tells at every step, and the rest after each epoch."""
+
+        def __init__(self, run: Run) -> None:
+            super().__init__()
+            self._run = run
+            self._of_steps: set[str] = set()
+            self._of_epochs = {"epoch"}
+            self._logged: dict[str, tuple[int, float]] = {}
+            self._seen: dict[str, Any] = {}
+            self._epoch_metrics: dict[str, Any] = {}
+
+        def __reduce__(self) -> Any:
+            # Some strategies send the trainer to other processes, which have no part in this run.
+            return base, ()
+
+        def on_train_batch_end(self, trainer: Any, *_: Any) -> None:
+            """After each batch; as often as the trainer itself logs."""
+            if trainer.global_step % max(1, trainer.log_every_n_steps) == 0:
+                guarded(self._log, trainer, trainer.logged_metrics, self._of_epochs, self._of_steps)
+
+        def on_validation_end(self, trainer: Any, *_: Any) -> None:
+            """After the validation, which may come several times in an epoch."""
+            if not trainer.sanity_checking:
+                guarded(self._log, trainer, trainer.callback_metrics, self._of_steps, self._of_epochs)
+
+        def on_train_epoch_end(self, trainer: Any, *_: Any) -> None:
+            """After each epoch, with what was gathered in it."""
+            # Kept, because reading the property again could start a reduction that the other processes never join.
+            self._epoch_metrics = trainer.callback_metrics
+            guarded(self._log, trainer, self._epoch_metrics, self._of_steps, self._of_epochs)
+
+        def on_train_epoch_start(self, trainer: Any, *_: Any) -> None:
+            """Picks up what the module logged in its own `on_train_epoch_end`, which runs after ours."""
+            guarded(self._log, trainer, self._epoch_metrics, self._of_steps, self._of_epochs)
+
+        on_train_end = on_train_epoch_start
+
+        def _log(self, trainer: Any, metrics: Any, others: set[str], ours: set[str]) -> None:
+            # Lightning keeps stale tensors. Compared by identity, because a new value may equal the last one.
+            fresh = {name: value for name, value in metrics.items() if self._seen.get(name) is not value}
+            # Both collections go on holding what the other one had, as it was then.
+            found = _numbers(fresh, others)
+            self._seen.update({name: fresh[name] for name in found})
+            # Not `|=`: with a dict view it makes a new set and leaves the caller's unchanged.
+            ours.update(found)
+            # An epoch may end where its validation has just ended.
+            new = {
+                name: value for name, value in found.items() if self._logged.get(name) != (trainer.global_step, value)
+            }
+            self._logged.update({name: (trainer.global_step, value) for name, value in new.items()})
+            if new:
+                self._run.log_metrics(new, step=trainer.global_step)
+
+    def about(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
+        if not _is_first_process():
+            return None
+        trainer, model = arguments[0], arguments[1] if len(arguments) > 1 else options.get("model")
+        known = {"max_epochs": trainer.max_epochs, "max_steps": trainer.max_steps}
+        return {
+            **_simple({**dict(getattr(model, "hparams", None) or {}), **known}),
+            "model_class": type(model).__name__,
+            "resumable_model": model,
+        }
+
+    def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
+        # One of an earlier training that has failed may still be there.
+        finish(run, arguments, options)
+        arguments[0].callbacks.append(Logged(run))
+        return options
+
+    def finish(run: Run, arguments: Any, options: Any) -> None:
+        arguments[0].callbacks[:] = [one for one in arguments[0].callbacks if not isinstance(one, Logged)]
+
+    fit = checkpoints.lightning_fit(module, base)
+    change(module.Trainer, "fit", watched(fit, about, prepare=prepare, finish=finish))
+    change(module.Trainer, "save_checkpoint", checkpoints.lightning_save(module))
+
+
+# What is told of a training with Transformers, even where nobody has changed it.
+_USUAL_ARGUMENTS = ("learning_rate", "num_train_epochs", "per_device_train_batch_size", "seed")
+
+
+def _patch_transformers(module: Any) -> None:
+    base: Any = module.TrainerCallback
+
+    class Logged(base):  # type: ignore[misc]
+        """Logs what the trainer logs."""
+
+        def __init__(self, run: Run) -> None:
+            self._run = run
+
+        def on_log(self, args: Any, state: Any, control: Any, logs: Any = None, **_: Any) -> None:
+            """Called by the trainer, as often as its arguments say."""
+            guarded(lambda: self._run.log_metrics(_numbers(logs or {}, ("epoch",)), step=state.global_step))
+
+    def about(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
+        if not _is_first_process():
+            return None
+        given = arguments[0].args
+        defaults = {name: field.default for name, field in type(given).__dataclass_fields__.items()}
+        told = {
+            name: getattr(given, name)
+            for name, default in defaults.items()
+            if name in _USUAL_ARGUMENTS or getattr(given, name, default) != default
+        }
+        model = arguments[0].model
+        return {**_simple(told), "model_class": type(model).__name__, "resumable_model": model}
+
+    def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
+        # One of an earlier training that has failed may still be there.
+        arguments[0].remove_callback(Logged)
+        arguments[0].add_callback(Logged(run))
+        return options
+
+    def finish(run: Run, arguments: Any, options: Any) -> None:
+        arguments[0].remove_callback(Logged)
+
+    train = checkpoints.transformers_train(module)
+    change(module.Trainer, "train", watched(train, about, prepare=prepare, finish=finish))
+
+
+# By the module after whose import the library can be changed.
+PATCHES: dict[str, Callable[[Any], None]] = {
+    "sklearn.base": _patch_sklearn,
+    "xgboost": _patch_xgboost,
+    "lightgbm": _patch_lightgbm,
+    "lightning.pytorch.trainer.trainer": _patch_lightning,
+    "pytorch_lightning.trainer.trainer": _patch_lightning,
+    "transformers.trainer": _patch_transformers,
+}

@@ -1,0 +1,192 @@
+"""`platform.autolog()`: training calls of known libraries log themselves.
+
+A library is changed once it has been imported by the script, now or later, and never imported from here. What the
+changed calls do beside the original is guarded: at worst nothing is logged.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib.abc
+import sys
+import threading
+import traceback
+
+from .. import _process
+from .._errors import say
+from . import runs
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from importlib.machinery import ModuleSpec
+    from types import ModuleType
+    from typing import Any, Optional
+
+    from .._runs import Run
+
+_lock = threading.Lock()
+# Owner, name and former value of all that was changed, and the import hook; None: it is off.
+_changed: Optional[list[tuple[Any, str, Any]]] = None
+_watcher: Optional[_Watcher] = None
+# The logged training of each thread. Trainings inside it, such as the candidates of a search, are part of it.
+_fits: dict[int, Fit] = {}
+_ABSENT = object()
+
+
+def install(patches: dict[str, Callable[[Any], None]]) -> None:
+    """Applies each patch to its module, now or when the module is imported."""
+    global _changed, _watcher
+    with _lock:
+        if _changed is not None:
+            return
+        _changed = []
+        _watcher = _Watcher(patches)
+        sys.meta_path.insert(0, _watcher)
+    for name, patch in patches.items():
+        module = sys.modules.get(name)
+        # One that is being imported right now is met by nobody: it is not whole yet.
+        if module is not None and not getattr(module.__spec__, "_initializing", False):
+            guarded(patch, module)
+
+
+def uninstall() -> None:
+    """Reverts all patches."""
+    global _changed, _watcher
+    with _lock:
+        if _watcher in sys.meta_path:
+            sys.meta_path.remove(_watcher)
+        for owner, name, former in reversed(_changed or []):
+            if former is _ABSENT:
+                delattr(owner, name)
+            else:
+                setattr(owner, name, former)
+        _changed = _watcher = None
+
+
+def change(owner: Any, name: str, value: Any) -> None:
+    """Sets an attribute of a library until `autolog(disable=True)`."""
+    if _changed is not None:
+        _changed.append((owner, name, vars(owner).get(name, _ABSENT)))
+        setattr(owner, name, value)
+
+
+def guarded(call: Callable[..., Any], *arguments: Any) -> Any:
+    """What a call gives back; None when it fails, which is said and does no harm."""
+    try:
+        return call(*arguments)
+    except Exception as error:
+        told = f"{type(error).__name__}: {error}"
+        say(f"autolog skipped some values after an error ({told})", once=("autolog", told))
+        return None
+
+
+class _Watcher(importlib.abc.MetaPathFinder):
+    """Has a module changed as soon as it has been imported."""
+
+    def __init__(self, patches: dict[str, Callable[[Any], None]]) -> None:
+        self._patches = patches
+
+    def find_spec(self, name: str, path: Any, target: Optional[ModuleType] = None) -> Optional[ModuleSpec]:
+        """Finds what the others find, and listens to its loader."""
+        patch = self._patches.get(name)
+        if patch is None:
+            return None
+        found: Iterator[Optional[ModuleSpec]] = (
+            finder.find_spec(name, path, target)
+            for finder in list(sys.meta_path)
+            if finder is not self and hasattr(finder, "find_spec")
+        )
+        spec = next((spec for spec in found if spec is not None), None)
+        if spec is not None and spec.loader is not None:
+            guarded(_listen, spec.loader, patch)
+        return spec
+
+
+def _listen(loader: Any, patch: Callable[[Any], None]) -> None:
+    execute = loader.exec_module
+
+    def exec_module(module: ModuleType) -> None:
+        # It keeps its loader, which others ask for its source and its files.
+        del loader.exec_module
+        execute(module)
+        guarded(patch, module)
+
+    loader.exec_module = exec_module
+
+
+class Fit:
+    """A training. Without a run it is not logged, and nor is what trains inside of it."""
+
+    def __init__(self) -> None:
+        self.run: Optional[Run] = None
+        # Whether steps that another library tells of are this model's.
+        self.is_one_model = False
+        self._is_its_own = False
+
+    def open(self, params: Optional[dict[str, Any]]) -> None:
+        """Logs the parameters to the open run, or to a new one; None: it trains no model."""
+        if params is None:
+            return
+        self.is_one_model = bool(params.pop("is_one_model", True))
+        resumable = params.pop("resumable_model", None)
+        is_fold = _is_called_by("sklearn.model_selection.")
+        self.run, self._is_its_own = runs.run_for(str(params["model_class"]), resumable, is_fold)
+        runs.log_params(self.run, params)
+
+    def end(self, error: Optional[BaseException]) -> None:
+        """Ends a run that was opened for it."""
+        if self.run is not None and self._is_its_own:
+            if error is None:
+                self.run.close()
+            else:
+                self.run.close("failed", _process.traceback_of(error))
+
+
+def _is_called_by(*modules: str) -> bool:
+    frames = traceback.walk_stack(sys._getframe())
+    return any(str(frame.f_globals.get("__name__")).startswith(modules) for frame, _ in frames)
+
+
+def watched(
+    original: Callable[..., Any],
+    about: Callable[..., Optional[dict[str, Any]]],
+    *,
+    prepare: Optional[Callable[..., dict[str, Any]]] = None,
+    finish: Optional[Callable[..., None]] = None,
+) -> Callable[..., Any]:
+    """The same training call, logged.
+
+    `about(arguments, options)` gives the parameters, or None for what is no training of a model. With `prepare(run,
+    arguments, options)` the call gets other options, such as a callback. `finish(run, arguments, options)` comes after.
+    """
+
+    @functools.wraps(original)
+    def call(*arguments: Any, **options: Any) -> Any:
+        own, thread = None, threading.get_ident()
+        with _lock:
+            # A forest trains its trees in worker threads. The script's own threads train separate models.
+            is_part = thread in _fits or bool(_fits) and _is_called_by("sklearn.", "imblearn.")
+            if _changed is not None and not is_part:
+                _fits[thread] = own = Fit()
+        if own is not None:
+            guarded(lambda: own.open(about(arguments, options)))
+        fit = _fits.get(thread)
+        if prepare is not None and fit is not None and fit.run is not None and (fit is own or fit.is_one_model):
+            options = guarded(prepare, fit.run, arguments, dict(options)) or options
+        if own is None:
+            return original(*arguments, **options)
+        error: Optional[BaseException] = None
+        try:
+            result = original(*arguments, **options)
+            if finish is not None and own.run is not None:
+                guarded(finish, own.run, arguments, options)
+            return result
+        except BaseException as raised:
+            error = raised
+            raise
+        finally:
+            del _fits[thread]
+            guarded(own.end, error)
+
+    return call

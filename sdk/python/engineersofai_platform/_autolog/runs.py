@@ -1,0 +1,95 @@
+"""Chooses the run that `autolog` logs a training to, so that no run mixes two models or loses the script's values."""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from typing import Any, Optional
+
+from .. import _process
+from .._errors import say
+from .._runs import Run
+from .._starting import training_run
+from .._tracking.recorder import clean_key, clean_param
+
+# Put before a name that the script already uses.
+PREFIX = "autolog_"
+
+
+class History:
+    """What `autolog` has logged to one run."""
+
+    def __init__(self) -> None:
+        self.opened_by_autolog = False
+        self.params: dict[str, Any] = {}
+        # The logged name of each metric.
+        self.metrics: dict[str, str] = {}
+        self.trainings = 0
+        # The first model, if a later call can continue its training.
+        self.resumable: Optional[weakref.ref[Any]] = None
+
+
+_histories: weakref.WeakKeyDictionary[Run, History] = weakref.WeakKeyDictionary()
+
+
+def _history(run: Run) -> History:
+    return _histories.setdefault(run, History())
+
+
+def run_for(name: str, resumable: Any, is_fold: bool) -> tuple[Run, bool]:
+    """The run for a training, and whether it was opened for it. The script's run gets its first model. Later models,
+    and the folds of a cross-validation, get nested runs."""
+    with _process.lock:
+        candidates = [run for run in _process.open_runs if not _history(run).opened_by_autolog]
+        candidates = [run for run in candidates if run._thread == threading.get_ident()] or candidates
+        parent = candidates[-1] if candidates else None
+        if parent is not None and not is_fold and _claim(parent, resumable):
+            return parent, False
+        run = training_run(name) if parent is None else training_run(name, nested=True)
+        _history(run).opened_by_autolog = True
+        if parent is not None:
+            # `current_run()` stays the script's run, also in its callbacks.
+            _process.open_runs.remove(run)
+            _process.open_runs.insert(_process.open_runs.index(parent), run)
+    return run, True
+
+
+def _claim(run: Run, resumable: Any) -> bool:
+    """Whether this training belongs in the script's run."""
+    history = _history(run)
+    if resumable is not None and history.resumable is not None and history.resumable() is resumable:
+        return True
+    history.trainings += 1
+    if history.trainings == 1:
+        history.resumable = None if resumable is None else weakref.ref(resumable)
+        return True
+    say(
+        f"autolog: run {run.name!r} has the parameters and metrics of its first model; later models get nested runs. "
+        "A deployment is judged by this run's metrics, so log test metrics for the model that you register",
+        once="autolog nested",
+    )
+    return False
+
+
+def log_params(run: Run, params: dict[str, Any]) -> None:
+    """Logs parameters. One that the script has set to another value gets a prefix."""
+    logged, new = _history(run).params, {}
+    for key, given in params.items():
+        name, value = clean_key(key), clean_param(given)
+        if name not in run._params or name in logged and logged[name] == run._params[name]:
+            new[name] = value
+        elif run._params[name] != value:
+            new[PREFIX + name] = value
+            say(f"autolog: the run already has a parameter {name}; the model's is {PREFIX}{name}", once=PREFIX + name)
+    logged.update(new)
+    run.log_params(new)
+
+
+def log_metric(run: Run, name: str, value: Any, step: Optional[int] = None) -> None:
+    """Logs a point. A series that the script has started gets a prefix."""
+    names = _history(run).metrics
+    if name not in names:
+        names[name] = PREFIX + name if name in run._recorder.next_steps() else name
+        if names[name] != name:
+            say(f"autolog: the run already has a metric {name}; the model's is {PREFIX}{name}", once=PREFIX + name)
+    run.log_metric(names[name], value, step)

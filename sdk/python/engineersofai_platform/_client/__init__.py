@@ -1,0 +1,1 @@
+"""HTTP client for the coordinator's API."""

@@ -1,0 +1,74 @@
+"""Requests whose answer somebody waits for: reading runs and models, deploying.
+
+What the platform says when it refuses becomes the error, with what it allows instead.
+"""
+
+from __future__ import annotations
+
+import json
+
+from .. import _settings
+from .._errors import PlatformError
+from . import transport
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from types import TracebackType
+    from typing import Any, BinaryIO, Optional
+
+    from .._settings import Server
+
+
+class Unanswered(PlatformError):
+    """The platform cannot be reached."""
+
+
+class Asking:
+    """One connection for several questions, in a `with` block."""
+
+    def __init__(self) -> None:
+        server = _settings.server()
+        if server is None:
+            raise PlatformError("no server configured; run `platform login --url URL`")
+        self._server: Server = server
+        self._client = _client(server)
+
+    def __enter__(self) -> Asking:
+        return self
+
+    def __exit__(
+        self, kind: Optional[type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]
+    ) -> None:
+        self._client.close()
+
+    def ask(self, method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
+        """The JSON object of a good answer."""
+        try:
+            return self._client.expect(method, path, None if body is None else json.dumps(body).encode())
+        except (transport.Unreachable, transport.Refused) as error:
+            raise self._told(error) from None
+
+    def fetch(self, path: str, file: Optional[BinaryIO] = None) -> bytes:
+        """What lies at a path, or nothing once it is in `file`."""
+        try:
+            return self._client.fetch(path, file)
+        except (transport.Unreachable, transport.Refused) as error:
+            raise self._told(error) from None
+
+    def _told(self, error: Exception) -> PlatformError:
+        if not isinstance(error, transport.Refused):
+            return Unanswered(f"no response from the platform at {self._server.url}: {error}")
+        return PlatformError(error.with_allowed())
+
+
+def _client(server: Server) -> transport.Client:
+    try:
+        return transport.Client(server)
+    except transport.Unreachable as error:
+        raise Unanswered(str(error)) from None
+
+
+def ask(method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
+    """One question by itself."""
+    with Asking() as asking:
+        return asking.ask(method, path, body)

@@ -1,0 +1,252 @@
+"""One kept-alive connection to the coordinator, with bounded patience.
+
+Loaded when something is sent, never on import. Every call made through it may be repeated: blobs
+are content-addressed and journal lines are numbered.
+"""
+
+from __future__ import annotations
+
+import http.client
+import os
+import socket
+import ssl
+from urllib.parse import quote, urlsplit
+
+from .._errors import PlatformError, reason
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, BinaryIO, Optional, Union
+
+    from .._settings import Server
+
+# As every client of the platform asks for it: `SERVER_NAME` of the crate platform-transport.
+SERVER_NAME = "coordinator.platform.internal"
+CONNECT_SECONDS = 3.0
+ANSWER_SECONDS = 15.0
+BLOCK_BYTES = 1024 * 1024
+
+
+class Unreachable(Exception):
+    """No answer, or one that asks to come again later."""
+
+    def __init__(self, message: str, nobody: bool = False) -> None:
+        super().__init__(message)
+        # Not even a connection could be made: nobody is there, rather than slow or out of luck.
+        self.nobody = nobody
+
+
+class Refused(Exception):
+    """An answer that will not change by asking again."""
+
+    def __init__(self, status: int, message: str, body: dict[str, object]) -> None:
+        super().__init__(message)
+        self.status = status
+        self.message = message
+        self.body = body
+
+    def with_allowed(self) -> str:
+        """The message, and what the server says is allowed."""
+        allowed = self.body.get("allowed")
+        return self.message + (f"; allowed: {allowed}" if allowed else "")
+
+
+def _address(url: str) -> tuple[bool, str, Optional[int], str]:
+    """Whether by TLS, host, port and path of a URL."""
+    parts = urlsplit(url if "//" in url else "http://" + url)
+    try:
+        port = parts.port
+    except ValueError:
+        port, parts = None, urlsplit("")
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        raise Unreachable(f"{url!r} is not a valid URL; expected one such as http://127.0.0.1:7477")
+    return parts.scheme == "https", parts.hostname, port, parts.path.rstrip("/")
+
+
+class _OfCluster(ssl.SSLContext):
+    """Asks for the coordinators' own name at whatever address. Others, such as browsers, may be shown a certificate of
+    another authority."""
+
+    def wrap_socket(self, *args: Any, **settings: Any) -> ssl.SSLSocket:
+        return super().wrap_socket(*args, **{**settings, "server_hostname": SERVER_NAME})
+
+
+def _trust(authority: Optional[str]) -> ssl.SSLContext:
+    """Whom to believe: a cluster's own authority, which certifies its coordinators as servers and nobody
+    else, at whatever address they answer; else whom the machine believes."""
+    if not authority:
+        return ssl.create_default_context()
+    context = _OfCluster(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=authority)
+    context.check_hostname = False
+    return context
+
+
+class Client:
+    """Calls one server from one thread at a time."""
+
+    def __init__(self, server: Server, answer_seconds: float = ANSWER_SECONDS) -> None:
+        self.url = server.url
+        self._answer_seconds = answer_seconds
+        # Any coordinator of a cluster may be asked; the one that answered last is asked first.
+        self._addresses = [_address(url.strip()) for url in server.url.split(",")]
+        self._prefix = self._addresses[0][3]
+        self._authority = server.authority
+        self._token = server.token
+        self._socket = server.socket
+        self._connection: Optional[http.client.HTTPConnection] = None
+
+    def _connect(self) -> http.client.HTTPConnection:
+        failure: Optional[OSError] = None
+        for address in list(self._addresses):
+            secure, host, port, self._prefix = address
+            if secure:
+                connection: http.client.HTTPConnection = http.client.HTTPSConnection(
+                    host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024, context=_trust(self._authority)
+                )
+            else:
+                connection = http.client.HTTPConnection(host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024)
+            try:
+                if self._socket is None:
+                    connection.connect()
+                else:
+                    connection.sock = self._through_agent(self._socket, secure)
+            except OSError as error:
+                failure = error
+                self._addresses.remove(address)
+                self._addresses.append(address)
+                continue
+            connection.sock.settimeout(self._answer_seconds)
+            return connection
+        raise failure or OSError("no address to connect to")
+
+    def _through_agent(self, path: str, secure: bool) -> socket.socket:
+        way = socket.socket(socket.AF_UNIX)
+        try:
+            way.settimeout(CONNECT_SECONDS)
+            way.connect(path)
+            return _trust(self._authority).wrap_socket(way, server_hostname=SERVER_NAME) if secure else way
+        except OSError:
+            way.close()
+            raise
+
+    def try_another(self) -> None:
+        """Begins with the next coordinator: this one may take connections and yet be cut off from the others."""
+        self.close()
+        self._addresses.append(self._addresses.pop(0))
+
+    def close(self) -> None:
+        """Ends the connection."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        body: Union[bytes, BinaryIO, None] = None,
+        length: Optional[int] = None,
+        kind: str = "application/json",
+        into: Optional[BinaryIO] = None,
+        key: Optional[str] = None,
+    ) -> tuple[int, bytes]:
+        """Status and body of an answer; raises Unreachable where there is none. The body of a good one goes
+        `into` a file where one is given, because it may not fit into memory. Calls with the same `key` make
+        their change once."""
+        headers = {"Accept": "application/json"}
+        if self._token:
+            headers["Authorization"] = "Bearer " + self._token
+        if method not in ("GET", "HEAD"):
+            headers["Content-Type"] = kind
+            headers["Idempotency-Key"] = key or os.urandom(16).hex()
+            headers["Content-Length"] = str(len(body) if isinstance(body, bytes) else length or 0)
+        while True:
+            reused = connected = self._connection is not None
+            try:
+                connection = self._connection or self._connect()
+                self._connection = connection
+                connected = True
+                try:
+                    connection.request(method, self._prefix + path, body=body, headers=headers)
+                except (BrokenPipeError, ConnectionResetError):
+                    # A server that refuses early closes while we still send; its answer may be there.
+                    if reused:
+                        raise
+                answer = connection.getresponse()
+                content = b"" if into is not None and answer.status == 200 else answer.read()
+                if into is not None and answer.status == 200:
+                    _copy(answer, into)
+                if answer.will_close:
+                    self.close()
+                return answer.status, content
+            except (OSError, http.client.HTTPException, ValueError) as error:
+                timed_out = isinstance(error, TimeoutError) or "timed out" in str(error)
+                self.close()
+                # A kept connection may have been closed by the server meanwhile: one fresh try.
+                if not reused or timed_out:
+                    raise Unreachable("timed out" if timed_out else reason(error), nobody=not connected) from None
+                if body is not None and not isinstance(body, bytes):
+                    body.seek(0)
+
+    def expect(
+        self,
+        method: str,
+        path: str,
+        body: Union[bytes, BinaryIO, None] = None,
+        length: Optional[int] = None,
+        kind: str = "application/json",
+        key: Optional[str] = None,
+    ) -> dict[str, object]:
+        """The JSON object of a good answer; raises Refused or Unreachable for the others."""
+        status, content = self.call(method, path, body, length, kind, key=key)
+        answer = _object(content)
+        if 200 <= status < 300:
+            return answer
+        raise _failure(status, answer)
+
+    def fetch(self, path: str, into: Optional[BinaryIO] = None) -> bytes:
+        """The bytes of a good answer, or none of them where they went `into` a file."""
+        status, content = self.call("GET", path, into=into)
+        if 200 <= status < 300:
+            return content
+        raise _failure(status, _object(content))
+
+
+def _object(content: bytes) -> dict[str, object]:
+    import json
+
+    try:
+        parsed = json.loads(content) if content else {}
+    except ValueError:
+        parsed = {}
+    return parsed if isinstance(parsed, dict) else {}
+
+
+def _failure(status: int, answer: dict[str, object]) -> Exception:
+    message = str(answer.get("message") or f"status {status}")
+    if answer.get("hint"):
+        message += f"; {answer['hint']}"
+    if status in (408, 425, 429) or status >= 500:
+        return Unreachable(message)
+    return Refused(status, message, answer)
+
+
+def _copy(answer: http.client.HTTPResponse, into: BinaryIO) -> None:
+    # An earlier try may have got half of it.
+    into.seek(0)
+    into.truncate()
+    while True:
+        block = answer.read(BLOCK_BYTES)
+        if not block:
+            return
+        try:
+            into.write(block)
+        except OSError as error:
+            # The disk's fault, and not the server's.
+            raise PlatformError(f"cannot write a download ({reason(error)}); free some space") from error
+
+
+def quoted(part: str) -> str:
+    """A part of a path."""
+    return quote(part, safe="")

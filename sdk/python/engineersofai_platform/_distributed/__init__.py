@@ -1,0 +1,1 @@
+"""Coordinates the processes of a run: collectives, stop signals and failure reports."""

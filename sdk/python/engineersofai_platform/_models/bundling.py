@@ -1,0 +1,244 @@
+"""What code a model needs to be loaded again: which packages, and which files of the project itself.
+
+A saved object names the classes that it is made of and holds none of them. So its objects are looked
+through, and the project's own files that define them are followed to what they import. Of the script
+itself only that counts which the model's classes use: it also imports what training alone needs.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib.util
+import os
+import pickle
+import shutil
+import symtable
+import sys
+
+from . import requirements
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from types import ModuleType
+    from typing import Any, Optional
+
+# What serves a model brings itself.
+OWN = __name__.partition(".")[0]
+
+
+class Code:
+    """Collected by `code_of`."""
+
+    def __init__(self) -> None:
+        # Top-level names of installed packages.
+        self.packages: set[str] = set()
+        # Modules of the project, `__main__` among them, by name.
+        self.files: dict[str, str] = {}
+        # What of the script is needed: it also holds what only trains.
+        self.script_names: set[str] = set()
+        self._installed_from_folders: Optional[set[str]] = None
+
+    def add(self, value: object) -> None:
+        """Takes a class, a function or an object of the model's."""
+        kind = value if hasattr(value, "__qualname__") else type(value)
+        name = getattr(kind, "__module__", None) or "builtins"
+        if name == "__main__":
+            self._add_of_script(str(getattr(kind, "__qualname__", "")).partition(".")[0])
+        else:
+            self._add_module(name)
+
+    def _add_module(self, name: str) -> None:
+        top = name.partition(".")[0]
+        if name in self.files or top in self.packages or top == OWN or top in sys.builtin_module_names:
+            return
+        module = sys.modules.get(name)
+        path = getattr(module, "__file__", None)
+        if module is None or path is None or _is_standard(path):
+            return
+        if not path.endswith(".py") or (_is_installed(path) and top not in self._folders()):
+            self.packages.add(top)
+            return
+        self.files[name] = path
+        if "." in name:
+            # Python runs the packages that a module lies in before it.
+            self._add_module(name.rpartition(".")[0])
+        for imported in _imports(_parsed(path), module):
+            self._add_module(imported)
+
+    def _folders(self) -> set[str]:
+        """The project's own packages that were installed by `pip install .`: no index has them, and one that
+        has another of the same name would be a danger."""
+        if self._installed_from_folders is None:
+            self._installed_from_folders = set(requirements.modules_from_folders())
+        return self._installed_from_folders
+
+    def _add_of_script(self, name: str) -> None:
+        main = sys.modules.get("__main__")
+        if main is None or name in self.script_names:
+            return
+        path = getattr(main, "__file__", None)
+        if path is not None and os.path.isfile(path):
+            self.files["__main__"] = path
+            tree = _parsed(path)
+        else:
+            tree = ast.parse(_cells(main))
+        for statement in needed(tree, name, self.script_names):
+            for imported in _imports(statement, main):
+                self._add_module(imported)
+
+    def keep(self, folder: str) -> list[dict[str, Any]]:
+        """Copies the project's files into the model's folder; returns what the manifest says of them."""
+        sources: list[dict[str, Any]] = []
+        for name, path in self.files.items():
+            is_package = os.path.basename(path) == "__init__.py"
+            place = name.replace(".", "/") + ("/__init__.py" if is_package else ".py")
+            place = "source/" + (os.path.basename(path) if name == "__main__" else place)
+            os.makedirs(os.path.dirname(os.path.join(folder, place)), exist_ok=True)
+            shutil.copy(path, os.path.join(folder, place))
+            sources.append({"module": name, "path": place})
+        if self.script_names and "__main__" not in self.files:
+            os.makedirs(os.path.join(folder, "source"), exist_ok=True)
+            with open(os.path.join(folder, "source", "notebook.py"), "w", encoding="utf-8") as file:
+                file.write(_cells(sys.modules["__main__"]))
+            sources.append({"module": "__main__", "path": "source/notebook.py"})
+        for source in sources:
+            if source["module"] == "__main__":
+                source["names"] = sorted(self.script_names)
+        return sources
+
+
+def code_of(model: Any, looks_inside: bool) -> Code:
+    """What the class of a model needs, and with `looks_inside` all that the model is made of."""
+    code = Code()
+    for kind in type(model).__mro__:
+        code.add(kind)
+    if hasattr(model, "_flatten_layers"):
+        # Keras writes down how its layers are called, and whoever loads them looks for their classes there.
+        for layer in model._flatten_layers():
+            code.add(type(layer))
+            for value in list(vars(layer).values()):
+                if hasattr(value, "__code__") and value.__name__ != "<lambda>":
+                    # An activation and the like.
+                    code.add(value)
+    if looks_inside:
+        try:
+            _Reader(code).dump(model)
+        except Exception:
+            # What cannot be looked through cannot be pickled either; whoever saves it says so.
+            pass
+    return code
+
+
+class _Nowhere:
+    def write(self, content: Any) -> int:
+        return len(content)
+
+
+class _Reader(pickle.Pickler):
+    """Sees all that pickling a model comes by, and writes nothing."""
+
+    def __init__(self, code: Code) -> None:
+        # Numbers in large arrays stay where they are.
+        super().__init__(_Nowhere(), protocol=5, buffer_callback=lambda buffer: None)
+        self._code = code
+
+    def reducer_override(self, value: Any) -> Any:
+        """Called for all but the simplest objects."""
+        if value is int:
+            return NotImplemented
+        self._code.add(value)
+        is_tensor = hasattr(value, "detach") and hasattr(value, "storage")
+        if isinstance(value, type) or hasattr(value, "__code__") or is_tensor:
+            # Anything in its place: nobody reads it.
+            return int, ()
+        return NotImplemented
+
+
+def _is_standard(path: str) -> bool:
+    return not _is_installed(path) and path.startswith(
+        (os.path.join(sys.base_prefix, "lib", ""), os.path.join(os.path.dirname(os.__file__), ""))
+    )
+
+
+def _is_installed(path: str) -> bool:
+    return any(part in ("site-packages", "dist-packages") for part in path.split(os.sep))
+
+
+def _parsed(path: str) -> ast.Module:
+    try:
+        with open(path, encoding="utf-8") as file:
+            return ast.parse(file.read())
+    except (OSError, ValueError, SyntaxError):
+        return ast.Module([], [])
+
+
+def _cells(main: ModuleType) -> str:
+    """The cells of a notebook that have run, without those that are no Python."""
+    kept = []
+    for cell in getattr(main, "In", None) or []:
+        lines = [line for line in str(cell).splitlines() if not line.lstrip().startswith(("%", "!", "?"))]
+        try:
+            ast.parse("\n".join(lines))
+        except (ValueError, SyntaxError):
+            continue
+        kept += lines
+    return "\n".join(kept) + "\n"
+
+
+def _imports(tree: ast.AST, module: ModuleType) -> Iterator[str]:
+    """Modules that a part of a file imports, wherever in it."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            try:
+                base = importlib.util.resolve_name("." * node.level + (node.module or ""), module.__package__)
+            except ImportError:
+                continue
+            yield base
+            yield from (f"{base}.{alias.name}" for alias in node.names)
+
+
+def needed(tree: ast.Module, name: str, names: set[str]) -> Iterator[ast.stmt]:
+    """Statements of a script by which a name of it is defined, and all names that those use; adds to `names`."""
+    statements: dict[str, list[ast.stmt]] = {}
+    for statement in tree.body:
+        for one in bound(statement):
+            statements.setdefault(one, []).append(statement)
+    waiting = [name]
+    for one in waiting:
+        if one in statements and one not in names:
+            names.add(one)
+            for statement in statements[one]:
+                yield statement
+                waiting += used(statement)
+
+
+def bound(statement: ast.stmt) -> Iterator[str]:
+    """Names that a statement of a script defines, when the script is imported rather than run."""
+    if isinstance(statement, (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)):
+        yield statement.name
+    elif isinstance(statement, (ast.Import, ast.ImportFrom)):
+        yield from (alias.asname or alias.name.partition(".")[0] for alias in statement.names)
+    elif isinstance(statement, (ast.Assign, ast.AnnAssign, ast.AugAssign)):
+        for node in ast.walk(statement):
+            if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
+                yield node.id
+    elif isinstance(statement, (ast.If, ast.Try)) and "__name__" not in used(statement):
+        parts = [statement.body, statement.orelse]
+        if isinstance(statement, ast.Try):
+            parts += [handler.body for handler in statement.handlers]
+        yield from (one for part in parts for inner in part for one in bound(inner))
+
+
+def used(statement: ast.stmt) -> list[str]:
+    """Global names that a statement uses, those of its functions too."""
+    tables = [symtable.symtable(ast.unparse(statement), "script", "exec")]
+    names = []
+    for table in tables:
+        tables += table.get_children()
+        for symbol in table.get_symbols():
+            if symbol.is_referenced() and (symbol.is_global() or table is tables[0]):
+                names.append(symbol.get_name())
+    return names

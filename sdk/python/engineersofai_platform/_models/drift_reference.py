@@ -1,0 +1,311 @@
+"""What a model was trained on, in few numbers: how the values of each column are spread.
+
+It is kept beside the model, so that a replica can tell when what it is asked is no longer like it. No
+row is kept: only where the values of a column lie, values that many rows share, and a small sample of
+the numbers of each column by itself.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import re
+import zlib
+from bisect import bisect_left, bisect_right
+from collections import Counter
+
+from .._errors import PlatformError, say
+from .signatures import plain
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from typing import Any, Optional
+
+FILE = "reference.json"
+# Fewer would make every later day look different.
+LEAST_ROWS = 100
+# Rows that are looked at: a share is then known to half a percent.
+MOST_ROWS = 10_000
+MOST_COLUMNS = 200
+# Numbers of a column that are kept for tests that want values and not shares.
+SAMPLE_VALUES = 1000
+# As many as numbers have bins. More would need more rows each minute to tell a change from chance.
+MOST_CATEGORIES = 10
+CATEGORY_CHARACTERS = 100
+# Categories that are not listed are counted in this many hash buckets.
+BUCKETS = 10
+# Dates, months and durations. New ones appear every day, which is not drift.
+_TIME = re.compile(r"(\d{1,4}[-/.]\d\d?[-/.]\d{1,4}|(19|20)\d\d(-\d\d|[01]\d[0-3]\d)|-?\d+ days)([ T].*)?")
+
+ALLOWED = f"a DataFrame, an array of one or two dimensions or a list of rows, with at least {LEAST_ROWS} rows"
+
+
+def profile(reference: Any, answers: Any = None, *, example: Any = None) -> dict[str, Any]:
+    """Columns of the inputs, in the order in which the model takes them, and of the answers."""
+    try:
+        described: dict[str, Any] = {
+            "rows": _length(reference, "reference"),
+            "inputs": _described(reference, _fitting(reference, example), "reference"),
+            "answers": [],
+        }
+        if answers is not None:
+            described["answers"] = _described(answers, _names(answers, "reference_answers"), "reference_answers")
+    except PlatformError:
+        raise
+    except Exception as error:  # whatever an exotic array raises when it is read
+        raise PlatformError(
+            f"the reference cannot be read ({type(error).__name__}: {error}); expected {ALLOWED}"
+        ) from error
+    unwatched = [one["name"] for one in described["inputs"] if not is_watched(one)]
+    if unwatched:
+        say(
+            "these columns are not monitored for drift, because they hold dates or mostly unique values: "
+            f"{', '.join(name or 'the input' for name in unwatched)}"
+        )
+    return described
+
+
+def answers_of(model: Any, reference: Any, example: Any) -> Any:
+    """What the model answers to some rows of its reference; None where it cannot be asked like that."""
+    predict = getattr(model, "predict", None)
+    if not callable(predict):
+        return None
+    try:
+        rows = _taken(reference, _chosen(_length(reference, "reference"), SAMPLE_VALUES))
+        answers = plain(predict(rows[list(example.columns)] if _is_table(rows) and _is_table(example) else rows))
+    except Exception:  # some models want other inputs in predict; the columns alone are worth watching
+        return None
+    return answers if isinstance(answers, list) and len(answers) >= LEAST_ROWS else None
+
+
+def _is_table(value: Any) -> bool:
+    return hasattr(value, "columns") and hasattr(value, "dtypes")
+
+
+def _length(value: Any, what: str) -> int:
+    shape = getattr(value, "shape", None)
+    if shape is not None and 1 <= len(shape) <= 2:
+        count = int(shape[0])
+    elif isinstance(value, (list, tuple)):
+        count = len(value)
+    else:
+        given = f"an array of shape {list(shape)}" if shape is not None else type(value).__name__
+        raise PlatformError(f"{what} is {given}; expected {ALLOWED}")
+    if count < LEAST_ROWS:
+        raise PlatformError(f"{what} has {count} rows; expected {ALLOWED}")
+    return count
+
+
+def _chosen(count: int, most: int = MOST_ROWS) -> list[int]:
+    """Places of the rows that are looked at: the same each time, from all over."""
+    return list(range(count)) if count <= most else sorted(random.Random(0).sample(range(count), most))
+
+
+def _taken(value: Any, places: list[int]) -> Any:
+    if isinstance(value, (list, tuple)):
+        return [value[place] for place in places]
+    return value.iloc[places] if hasattr(value, "iloc") else value[places]
+
+
+def _names(value: Any, what: str) -> list[str]:
+    """Names of the columns; an array's are their places, and what has no columns is one without a name."""
+    if _is_table(value):
+        names = [str(name) for name in value.columns]
+        twice = [name for name, times in Counter(names).items() if times > 1]
+        if twice:
+            raise PlatformError(f"{what} has several columns {twice[0]!r}; give each a unique name")
+        return names
+    shape = getattr(value, "shape", None)
+    if shape is not None:
+        return [str(place) for place in range(shape[1])] if len(shape) == 2 else [""]
+    first = plain(value[0]) if isinstance(value, (list, tuple)) and value else None
+    if isinstance(first, dict):
+        return list(first)
+    return [str(place) for place in range(len(first))] if isinstance(first, list) else [""]
+
+
+def _fitting(reference: Any, example: Any) -> list[str]:
+    """The columns that the model takes, in its order: a training table often has more."""
+    given = _names(reference, "reference")
+    if example is None:
+        return given
+    wanted = _names(example, "example")
+    if _is_table(reference) and _is_table(example):
+        missing = [name for name in wanted if name not in given]
+        if missing:
+            raise PlatformError(
+                f"reference lacks {', '.join(missing)}; expected a table with the columns of the example: "
+                + ", ".join(wanted)
+            )
+        return wanted
+    if len(wanted) != len(given):
+        raise PlatformError(
+            f"each row of the reference has {len(given)} values, but the example has {len(wanted)}; pass only the "
+            "model's inputs, without the target"
+        )
+    return given
+
+
+def _described(value: Any, names: list[str], what: str) -> list[dict[str, Any]]:
+    if len(names) > MOST_COLUMNS:
+        say(f"only the first {MOST_COLUMNS} of {len(names)} columns of {what} are monitored for drift")
+        names = names[:MOST_COLUMNS]
+    taken = _taken(value, _chosen(_length(value, what)))
+    if _is_table(value):
+        by_name = {str(name): name for name in value.columns}
+        columns = [taken[by_name[name]] for name in names]
+        return [column(name, [_cell(cell) for cell in one.to_list()]) for name, one in zip(names, columns)]
+    if len(getattr(taken, "shape", ())) == 2:
+        taken = taken[:, :MOST_COLUMNS]
+    # Sparse matrices list nothing by themselves.
+    rows = plain(taken.toarray() if hasattr(taken, "toarray") else taken)
+    return [column(name, [value_of(row, name, place) for row in rows]) for place, name in enumerate(names)]
+
+
+def _cell(value: Any) -> Any:
+    return plain(float(value) if type(value).__name__ == "Decimal" else value)
+
+
+def value_of(row: Any, name: str, place: int) -> Any:
+    """What a row has in a column, however the row is written; None: nothing."""
+    if isinstance(row, dict):
+        return row.get(name)
+    if isinstance(row, list):
+        return row[place] if place < len(row) else None
+    return row if place == 0 else None
+
+
+def is_watched(described: dict[str, Any]) -> bool:
+    """Whether a column can be seen to move: names and free text differ in each row, as they always did."""
+    return (
+        described["kind"] == "number" or bool(described["values"]) or "tail" in described or described["shares"][-1] > 0
+    )
+
+
+def column(name: str, values: list[Any]) -> dict[str, Any]:
+    """How the values are spread over bins. The share of the last bin is that of missing values.
+
+    A number's bin ends with its edge, the one before the last has no end. Of categories, the last but
+    one bin holds all that are not listed.
+    """
+    present = [value for value in values if value is not None]
+    described: dict[str, Any] = {"name": name, "count": len(values)}
+    if present and all(type(value) in (int, float) or value in ("inf", "-inf") for value in present):
+        numbers = sorted(number for number in map(number_of, present) if number is not None)
+        described.update(kind="number", edges=_edges(numbers))
+        described["sample"] = sorted(random.Random(0).sample(numbers, min(len(numbers), SAMPLE_VALUES)))
+    else:
+        frequencies = Counter(category_of(value) or "" for value in present)
+        common = frequencies.most_common(MOST_CATEGORIES)
+        # What few rows share says who somebody is, and not how people are.
+        kept = [text for text, times in common if times > 1 and times * 100 >= len(values)]
+        described.update(kind="category", values=kept)
+        tail = _tail({text: times for text, times in frequencies.items() if text not in kept})
+        if tail is not None:
+            described["tail"] = tail
+            tail["counts"] = tail_counts(described, values)
+    counts = counted(described, values)
+    described["shares"] = [round(count / len(values), 6) for count in counts]
+    return described
+
+
+def _tail(frequencies: dict[str, int]) -> Optional[dict[str, Any]]:
+    """How to watch the categories that are too rare to list; None for ids, free text and dates."""
+    rows = sum(frequencies.values())
+    if 2 * sum(times for text, times in frequencies.items() if times == 1 or _TIME.fullmatch(text)) >= rows:
+        return None
+    # A new category is a sign of drift only if the reference has nearly all of them.
+    if 20 * sum(times for times in frequencies.values() if times <= 2) > rows:
+        return {}
+    return {"known": sorted({_checksum(text) for text, times in frequencies.items() if times > 1})}
+
+
+def _checksum(text: str) -> int:
+    """16 bits, too few to recover a name from. JSON writers differ on `1` and `1.0`."""
+    return zlib.crc32(text.removesuffix(".0").encode(errors="replace")) & 0xFFFF
+
+
+def tail_counts(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
+    """Counts unlisted categories by hash bucket. The last two bins are new categories, and listed or missing ones."""
+    listed, known = set(described["values"]), set(described["tail"].get("known", ()))
+    counts = [0] * (BUCKETS + 2)
+    for text in map(category_of, values):
+        if text is None or text in listed:
+            counts[-1] += 1
+        else:
+            checksum = _checksum(text)
+            counts[-2 if known and checksum not in known else checksum % BUCKETS] += 1
+    return counts
+
+
+def _edges(numbers: list[float]) -> list[float]:
+    """The deciles. A value that several of them share, such as 0, has a bin of its own."""
+    if not numbers:
+        return []
+    # No edge may separate values that differ only by rounding.
+    error = rounding_error(numbers)
+    exact = (numbers[math.ceil(len(numbers) * part / 10) - 1] for part in range(1, 10))
+    deciles = Counter(numbers[bisect_right(numbers, value + error) - 1] for value in exact)
+    shared = [numbers[bisect_left(numbers, value - error)] for value, times in deciles.items() if times > 1]
+    return sorted({*deciles, *(math.nextafter(value, -math.inf) for value in shared)})
+
+
+def rounding_error(numbers: list[float]) -> float:
+    """The noise that float32 arithmetic leaves in these sorted numbers, even in those near zero."""
+    if all(float(number).is_integer() for number in numbers):
+        return 0.0
+    return 1e-6 * (numbers[len(numbers) * 9 // 10] - numbers[len(numbers) // 10])
+
+
+def number_of(value: Any) -> Optional[float]:
+    """A number that can be compared; None for all else."""
+    if type(value) not in (int, float):
+        return None
+    try:
+        number = float(value)
+    except OverflowError:
+        return None
+    return number if math.isfinite(number) else None
+
+
+def category_of(value: Any) -> Optional[str]:
+    """A category's name, of bounded length."""
+    if value is None or isinstance(value, str):
+        return value if value is None else value[:CATEGORY_CHARACTERS]
+    # A list may be as long as a request.
+    return str(value)[:CATEGORY_CHARACTERS] if isinstance(value, (bool, int, float)) else type(value).__name__
+
+
+def counted(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
+    """How many of the values lie in each bin of a column."""
+    if described["kind"] == "number":
+        edges = described["edges"]
+        counts = [0] * (len(edges) + 2)
+        for value in values:
+            number = number_of(value)
+            counts[-1 if number is None else bisect_left(edges, number)] += 1
+        return counts
+    places = {text: place for place, text in enumerate(described["values"])}
+    counts = [0] * (len(places) + 2)
+    for value in values:
+        text = category_of(value)
+        counts[-1 if text is None else places.get(text, len(places))] += 1
+    return counts
+
+
+def bins(described: dict[str, Any]) -> list[str]:
+    """The bins of a column in words."""
+    if described["kind"] == "category":
+        return [*(repr(text) for text in described["values"]), "other values", "missing values"]
+    edges = [-math.inf, *described["edges"], math.inf]
+    words = []
+    for place, (low, high) in enumerate(zip(edges, edges[1:])):
+        if math.nextafter(low, math.inf) == high:
+            words.append(f"{high:.6g}")
+            continue
+        above = f" above {low:.6g}" if place else ""
+        is_below = place + 2 < len(edges) and math.nextafter(high, math.inf) == edges[place + 2]
+        limit = f" below {edges[place + 2]:.6g}" if is_below else f" up to {high:.6g}"
+        words.append("values" + above + (limit if high < math.inf else ""))
+    return [*words, "missing values"]

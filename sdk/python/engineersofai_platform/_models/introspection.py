@@ -1,0 +1,478 @@
+"""What a fitted model itself knows of its inputs, for one that was registered without an example.
+
+Most frameworks keep the names, the number or the type of what they were fitted with, and encoders the categories.
+That makes a signature and a row to try the model with. It is a proposal: only a model that answers such a row is
+known to take it, so whoever asks tries one after the other.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+
+from .._errors import say
+from .signatures import MOST_CATEGORIES, describe, objects, plain
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from typing import Any, Optional
+
+    # A signature's inputs, or None for anything, and rows that fit it.
+    Proposal = tuple[Optional[dict[str, Any]], list[Any]]
+
+TEXTS: Proposal = ({"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}, ["a good day"])
+# What a model was fitted with as numbers may have been true and false, and it does not keep which.
+NUMBER = {"dtype": "float64", "booleans": True}
+# Sides of the pictures that networks are made for, most common ones first.
+SIDES = (224, 32, 28, 64, 96, 128, 256, 299, 384, 512)
+# Columns of which nothing is known: each may hold something else than the others.
+MOST_GUESSED = 3
+# Such columns that are tried one by one for whether they take anything.
+MOST_TRIED = 20
+# Parts of a network that are looked at for what it begins with.
+MOST_PARTS = 3
+# Frameworks whose models answer a row at once and change nothing by it.
+_TRIED_AT_ONCE = {"sklearn", "imblearn", "xgboost", "lightgbm", "catboost"}
+
+
+def _modules(model: Any) -> set[str]:
+    return {(getattr(kind, "__module__", "") or "").partition(".")[0] for kind in type(model).__mro__}
+
+
+def is_tried_at_once(model: Any) -> bool:
+    """Whether the model answers a row wherever it is, and changes nothing by it."""
+    return callable(getattr(model, "predict", None)) and bool(_modules(model) & _TRIED_AT_ONCE)
+
+
+def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optional[dict[str, Any]], Optional[list[Any]]]:
+    """The signature of a model that is registered without an example, and a row that it has answered; nothing where
+    only whoever serves it can try. Says when an example is needed."""
+    from ..server.schema.inputs import Inputs
+
+    if not is_tried_at_once(model):
+        return None, None
+    predict = model.predict
+    failure = ""
+
+    def answers(described: Any, rows: list[Any]) -> Any:
+        taken = Inputs(described)
+        return predict(taken.build([taken.read(rows)]))
+
+    for described, rows in proposals(model):
+        try:
+            outputs = describe(answers(described, rows))
+            return {"inputs": settled(described, rows, answers), "outputs": outputs}, rows
+        except Exception as error:  # whatever a model raises that takes something else
+            failure = failure or f" ({type(error).__name__}: {error})".partition("\n")[0]
+    if is_quiet:
+        return None, None
+    say(
+        f"model {name!r} has no known input signature{failure}: it cannot be validated before it is served; register "
+        "it with example=, a few rows of its input"
+    )
+    return None, None
+
+
+def settled(described: Any, rows: list[Any], answers: Callable[[Any, list[Any]], Any]) -> Any:
+    """The description of inputs that the model has answered. Of a guessed column it says what it holds only if the
+    model takes nothing else there: some take numbers and text alike."""
+    columns = (described or {}).get("columns", [])
+    guessed = [place for place, column in enumerate(columns) if column.get("is_guessed")]
+    if not guessed:
+        return described
+    settled = [{name: value for name, value in column.items() if name != "is_guessed"} for column in columns]
+
+    def takes_anything(places: list[int]) -> bool:
+        other = [
+            {**one, "dtype": "object", "holds": "anything"} if at in places else one for at, one in enumerate(settled)
+        ]
+        row = [("a" if value != "a" else 1.0) if at in places else value for at, value in enumerate(rows[0])]
+        try:
+            answers({"kind": "table", "columns": other}, [row])
+        except Exception:  # whatever a model raises that takes something else
+            return False
+        return True
+
+    loose = guessed if takes_anything(guessed) else []
+    if not loose and 1 < len(guessed) <= MOST_TRIED:
+        loose = [place for place in guessed if takes_anything([place])]
+    for place in loose:
+        settled[place] = {"name": settled[place]["name"], "dtype": "object", "holds": "anything"}
+    return {"kind": "table", "columns": settled}
+
+
+def proposals(model: Any) -> Iterator[Proposal]:
+    """Inputs that the model may take, the likeliest first; none where it says nothing."""
+    for names, propose in _KNOWN:
+        if _modules(model) & names:
+            yield from _safely(propose, model)
+            return
+    if hasattr(model, "n_features_in_"):
+        # Many libraries follow scikit-learn in this.
+        yield from _safely(_sklearn, model)
+    # A class of somebody's own often holds the model that does the work.
+    for inner in list(getattr(model, "__dict__", {}).values())[:20]:
+        for names, propose in _KNOWN:
+            if _modules(inner) & names:
+                yield from _safely(propose, inner)
+    yield None, [[1.0]]
+    yield None, ["a good day"]
+
+
+def _safely(propose: Callable[[Any], Iterator[Proposal]], model: Any) -> Iterator[Proposal]:
+    try:
+        yield from propose(model)
+    except Exception:  # an attribute of another release, or of a model that was never fitted
+        return
+
+
+class _Column:
+    """What is known of one column: nothing, until an encoder or the like has said it."""
+
+    def __init__(self) -> None:
+        self.described: Optional[dict[str, Any]] = None
+        self.value: Any = None
+
+    def say(self, described: dict[str, Any], value: Any) -> None:
+        """The first who knows it decides: the steps of a pipeline are asked in their order."""
+        if self.described is None:
+            self.described, self.value = described, plain(value)
+
+
+def _sklearn(model: Any) -> Iterator[Proposal]:
+    first = _first_step(model)
+    if hasattr(first, "build_analyzer"):
+        words = list(getattr(first, "vocabulary_", None) or ["a"])
+        yield TEXTS[0], [str(words[0])]
+        return
+    if type(first).__name__ in ("DictVectorizer", "FeatureHasher"):
+        yield {"kind": "list", "items": None, "alike": False}, [{str(getattr(first, "feature_names_", ["a"])[0]): 1}]
+        return
+    names = getattr(model, "feature_names_in_", None)
+    # One that was never fitted knows nothing, and says so when it is asked.
+    count = len(names) if names is not None else int(getattr(model, "n_features_in_", 1))
+    columns = [_Column() for _ in range(count)]
+    _look_into(model, columns)
+    if names is None:
+        known = {column.described["dtype"] for column in columns if column.described is not None}
+        if known - {"float64", "int64"}:
+            # An array of text, or of mixed things.
+            described = {"kind": "tensor", "dtype": "object", "shape": [-1, count], "holds": "anything"}
+            yield described, [[1.0 if column.described is None else column.value for column in columns]]
+        yield (
+            {"kind": "tensor", **NUMBER, "shape": [-1, count]},
+            [[1.0 if column.value is None else column.value for column in columns]],
+        )
+        return
+    # What nobody knows is most often a number.
+    unknown = sum(column.described is None for column in columns)
+    guesses: Any = (
+        itertools.product(_GUESSES, repeat=unknown) if unknown <= MOST_GUESSED else zip(*[_GUESSES] * unknown)
+    )
+    for guessed in guesses:
+        left = iter(guessed)
+        table, row = [], []
+        for name, column in zip(names, columns):
+            described, value = (column.described, column.value) if column.described is not None else next(left)
+            guess = {"is_guessed": True} if column.described is None else {}
+            table.append({"name": str(name), **described, **guess})
+            row.append(value)
+        yield {"kind": "table", "columns": table}, [row]
+
+
+_GUESSES: tuple[tuple[dict[str, Any], Any], ...] = (
+    (NUMBER, 1.0),
+    ({"dtype": "object", "holds": "text"}, "a"),
+    ({"dtype": "datetime64[ns]"}, "2020-02-03"),
+)
+
+
+def _first_step(model: Any) -> Any:
+    for _ in range(8):
+        inner = getattr(model, "best_estimator_", None)
+        if inner is None:
+            steps = getattr(model, "steps", None)
+            inner = next((step for _, step in steps if step not in (None, "passthrough")), None) if steps else None
+        if inner is None:
+            return model
+        model = inner
+    return model
+
+
+def _look_into(step: Any, columns: list[_Column]) -> None:
+    """Asks a fitted step, and all that is inside, what its columns held."""
+    if getattr(step, "best_estimator_", None) is not None:
+        _look_into(step.best_estimator_, columns)
+    elif hasattr(step, "steps"):
+        for _, inner in step.steps:
+            if inner is None or inner == "passthrough":
+                continue
+            _look_into(inner, columns)
+            # Only these give on each column in its place.
+            if not any(kind.__name__ == "OneToOneFeatureMixin" for kind in type(inner).__mro__):
+                return
+    elif hasattr(step, "transformer_list"):
+        for _, inner in step.transformer_list:
+            _look_into(inner, columns)
+    elif hasattr(step, "transformers_"):
+        _look_into_columns(step, columns)
+    elif hasattr(step, "build_analyzer"):
+        for column in columns:
+            column.say({"dtype": "object", "holds": "text"}, next(iter(getattr(step, "vocabulary_", None) or "a")))
+    else:
+        for place, column in enumerate(columns):
+            _ask(step, place, column)
+
+
+def _look_into_columns(step: Any, columns: list[_Column]) -> None:
+    """The steps of a ColumnTransformer, each with the columns that are its own."""
+    used = set()
+    dropped = set()
+    for name, inner, _ in step.transformers_:
+        places = step._transformer_to_input_indices.get(name, [])
+        if isinstance(inner, str) and inner == "drop":
+            dropped.update(places)
+            continue
+        used.update(places)
+        if not isinstance(inner, str):
+            _look_into(inner, [columns[place] for place in places])
+    for place in dropped - used:
+        # The model was fitted with it and never looks at it.
+        columns[place].say({"dtype": "object", "holds": "anything", "optional": True}, None)
+
+
+def _ask(step: Any, place: int, column: _Column) -> None:
+    categories = getattr(step, "categories_", None)
+    if categories is not None and place < len(categories):
+        known = categories[place]
+        present = [one for one in known if one is not None and one == one]
+        if not present:
+            return
+        if known.dtype.kind in "iuf":
+            column.say(NUMBER, present[0])
+        elif known.dtype.kind == "b":
+            column.say({"dtype": "bool"}, present[0])
+        elif known.dtype.kind in "OUT":
+            column.say({"dtype": "object", **objects(known)}, present[0])
+        return
+    statistics = getattr(step, "statistics_", None)
+    if statistics is not None and place < len(statistics):
+        value = statistics[place]
+        if isinstance(value, str):
+            column.say({"dtype": "object", "holds": "text"}, value)
+        elif value == value:
+            column.say(NUMBER, float(value))
+        return
+    for name in ("mean_", "center_", "data_min_"):
+        values = getattr(step, name, None)
+        if values is not None and place < len(values):
+            column.say(NUMBER, float(values[place]))
+            return
+
+
+def _xgboost(model: Any) -> Iterator[Proposal]:
+    booster = model.get_booster() if hasattr(model, "get_booster") else model
+    names, types = booster.feature_names, booster.feature_types or []
+    count = int(booster.num_features())
+    categories = {}
+    if "c" in types and hasattr(booster, "get_categories"):
+        kept = booster.get_categories(export_to_arrow=True).to_arrow()
+        categories = {name: [one for one in values.to_pylist()] for name, values in kept if values is not None}
+    if names is None:
+        yield {"kind": "tensor", **NUMBER, "shape": [-1, count]}, [[1.0] * count]
+        return
+    columns: list[dict[str, Any]] = []
+    row: list[Any] = []
+    for place, name in enumerate(names):
+        kind = types[place] if place < len(types) else "float"
+        if kind == "c":
+            if not categories.get(name):
+                # It knows them by their places alone, and nobody could say which one is meant.
+                return
+            columns.append({"name": name, "dtype": "category", "categories": plain(categories[name])})
+            row.append(plain(categories[name][0]))
+            continue
+        columns.append({"name": name, **{"int": {"dtype": "int64"}, "i": {"dtype": "bool"}}.get(kind, NUMBER)})
+        row.append(True if kind == "i" else 1)
+    yield {"kind": "table", "columns": columns}, [row]
+
+
+def _lightgbm(model: Any) -> Iterator[Proposal]:
+    booster = getattr(model, "booster_", model)
+    names = booster.feature_name()
+    text = booster.model_to_string(num_iteration=1)
+    ranges = re.search(r"^feature_infos=(.*)$", text, re.MULTILINE)
+    infos = ranges[1].split(" ") if ranges else []
+    if all(name == f"Column_{place}" for place, name in enumerate(names)):
+        yield {"kind": "tensor", **NUMBER, "shape": [-1, len(names)]}, [[1.0] * len(names)]
+        return
+    # Categories stand in the order of their columns, which the parameters name.
+    known = booster.pandas_categorical or []
+    told = re.search(r"^\[categorical_feature: ([\d,]*)\]$", text, re.MULTILINE)
+    places = [int(place) for place in told[1].split(",") if place] if told else []
+    if known and len(places) != len(known):
+        # Some are ordered: it has them as numbers, and nobody could say which columns those are.
+        return
+    categories = dict(zip(places, known))
+    columns: list[dict[str, Any]] = []
+    row = []
+    for place, name in enumerate(names):
+        spaces = {"may_have_spaces": True} if "_" in name else {}
+        info = infos[place] if place < len(infos) else ""
+        kept = categories.get(place)
+        if kept is not None and len(kept) <= MOST_CATEGORIES:
+            columns.append({"name": name, "dtype": "category", "categories": plain(kept), **spaces})
+            row.append(plain(kept[0]))
+        else:
+            columns.append({"name": name, **NUMBER, **spaces})
+            row.append(float(info[1:].partition(":")[0]) if info.startswith("[") else 1.0)
+    yield {"kind": "table", "columns": columns}, [row]
+
+
+def _catboost(model: Any) -> Iterator[Proposal]:
+    names = [str(name) for name in model.feature_names_]
+    # Categories and texts; it does not keep whether they were numbers.
+    named = {*model.get_cat_feature_indices(), *model.get_text_feature_indices()}
+    if names == [str(place) for place in range(len(names))] and not named:
+        yield {"kind": "tensor", **NUMBER, "shape": [-1, len(names)]}, [[1.0] * len(names)]
+        return
+    anything = {"dtype": "object", "holds": "anything"}
+    columns = [{"name": name, **(anything if place in named else NUMBER)} for place, name in enumerate(names)]
+    yield {"kind": "table", "columns": columns}, [["a" if place in named else 1.0 for place in range(len(names))]]
+
+
+def _keras(model: Any) -> Iterator[Proposal]:
+    def tensor(one: Any) -> tuple[dict[str, Any], Any]:
+        dtype = getattr(one.dtype, "name", str(one.dtype))
+        shape = [-1 if size is None else int(size) for size in one.shape]
+        value: Any = "a" if dtype == "string" else 1 if "int" in dtype else 1.0
+        for size in reversed(shape[1:]):
+            value = [value] * (32 if size < 0 else size)
+        return {"kind": "tensor", "dtype": "object" if dtype == "string" else dtype, "shape": [-1, *shape[1:]]}, value
+
+    described = [(re.sub(r":\d+$", "", one.name), *tensor(one)) for one in model.inputs]
+    if len(described) == 1:
+        yield described[0][1], [described[0][2]]
+        return
+    fields = {name: field for name, field, _ in described}
+    yield {"kind": "mapping", "fields": fields}, [{name: value for name, _, value in described}]
+
+
+def _onnx(model: Any) -> Iterator[Proposal]:
+    """Of a session, whose inputs say more than a graph's."""
+    types = {"float": "float32", "double": "float64", "string": "object"}
+    fields, row = {}, {}
+    for one in model.get_inputs():
+        named = one.type[7:-1]
+        dtype = types.get(named, named)
+        # A size without a number is open.
+        shape = [size if isinstance(size, int) and size > 0 else -1 for size in one.shape]
+        value: Any = "a" if dtype == "object" else True if dtype == "bool" else 1 if "int" in dtype else 1.0
+        for place, size in reversed(list(enumerate(shape[1:], 1))):
+            value = [value] * (size if size > 0 else SIDES[0] if len(shape) == 4 and place > 1 else 8)
+        holds = {"holds": "text"} if dtype == "object" else {}
+        fields[one.name], row[one.name] = {"kind": "tensor", "dtype": dtype, "shape": [-1, *shape[1:]], **holds}, value
+    if len(fields) == 1:
+        yield next(iter(fields.values())), list(row.values())
+    elif fields and all(field["shape"] == [-1, 1] for field in fields.values()):
+        # One for each column of a table.
+        columns = [{"name": name, "dtype": field["dtype"]} for name, field in fields.items()]
+        yield {"kind": "table", "columns": columns}, [[value[0] for value in row.values()]]
+    else:
+        yield {"kind": "mapping", "fields": fields}, [row]
+
+
+def _torch(model: Any) -> Iterator[Proposal]:
+    """A network says nothing of its inputs, but its first layers do."""
+    parts = [part for part in itertools.islice(model.modules(), 1000) if next(part.children(), None) is None]
+    looked_at = 0
+    for part in parts:
+        name = getattr(part, "original_name", type(part).__name__)
+        weight = getattr(part, "weight", getattr(part, "weight_ih_l0", None))
+        if weight is None or getattr(weight, "ndim", 0) < 2:
+            continue
+        looked_at += 1
+        if looked_at > MOST_PARTS:
+            return
+        width = int(weight.shape[1])
+        dtype = "float64" if str(weight.dtype) == "torch.float64" else "float32"
+        if name.startswith("Embedding"):
+            yield {"kind": "tensor", "dtype": "int64", "shape": [-1, -1]}, [[1] * 8]
+            yield {"kind": "tensor", "dtype": "int64", "shape": [-1]}, [1]
+        elif name.startswith("Conv2d"):
+            width *= int(getattr(part, "groups", 1))
+            for side in SIDES:
+                described = {"kind": "tensor", "dtype": dtype, "shape": [-1, width, side, side]}
+                yield described, [[[[0.5] * side] * side] * width]
+        elif name.startswith("Conv1d"):
+            yield {"kind": "tensor", "dtype": dtype, "shape": [-1, width, -1]}, [[[0.5] * 64] * width]
+        elif name in ("LSTM", "GRU", "RNN"):
+            yield {"kind": "tensor", "dtype": dtype, "shape": [-1, -1, width]}, [[[0.5] * width] * 8]
+        elif name.startswith(("Linear", "Bilinear", "LazyLinear")):
+            yield {"kind": "tensor", "dtype": dtype, "shape": [-1, width]}, [[0.5] * width]
+            yield {"kind": "tensor", "dtype": dtype, "shape": [-1, -1, width]}, [[[0.5] * width] * 8]
+
+
+def _transformers(model: Any) -> Iterator[Proposal]:
+    """Whoever loads one says what it takes: the files beside it decide that, and not its class."""
+    propose = getattr(model, "platform_proposals", None)
+    if propose is not None:
+        yield from propose
+
+
+_KNOWN: list[tuple[set[str], Callable[[Any], Iterator[Proposal]]]] = [
+    ({"transformers", "sentence_transformers", "peft", "diffusers"}, _transformers),
+    ({"keras", "tensorflow", "tf_keras"}, _keras),
+    ({"lightgbm"}, _lightgbm),
+    ({"xgboost"}, _xgboost),
+    ({"catboost"}, _catboost),
+    ({"sklearn", "imblearn"}, _sklearn),
+    ({"onnxruntime"}, _onnx),
+    ({"torch", "lightning", "pytorch_lightning"}, _torch),
+]
+
+
+def rows_for(described: dict[str, Any]) -> Iterator[list[Any]]:
+    """Rows that fit a signature, for a model that was registered with one and without an example."""
+    kind = described.get("kind")
+    if kind == "table":
+        yield [[_value_for(column) for column in described["columns"]]]
+    elif kind == "mapping":
+        yield [{name: next(rows_for(field), [None])[0] for name, field in described["fields"].items() if field}]
+    elif kind == "tensor":
+        for length in (8, SIDES[0]):
+            value = _value_for(described)
+            for size in reversed(described["shape"][1:]):
+                value = [value] * (length if size < 0 else size)
+            yield [value]
+            if all(size >= 0 for size in described["shape"][1:]):
+                return
+    elif kind == "list":
+        yield [_item_for(described["items"])]
+    elif kind == "scalar":
+        yield [_item_for(described)]
+
+
+def _item_for(described: Optional[dict[str, Any]]) -> Any:
+    """A value within lists."""
+    kind = (described or {}).get("kind")
+    if described is None or kind == "list":
+        return [_item_for((described or {}).get("items"))] if described else None
+    if kind == "mapping":
+        return {name: _item_for(field) for name, field in described["fields"].items()}
+    return {"str": "a good day", "int": 1, "float": 1.0, "bool": True}.get(str(described.get("dtype")))
+
+
+def _value_for(column: dict[str, Any]) -> Any:
+    """A value of a column, by its type alone."""
+    if column.get("categories"):
+        return column["categories"][0]
+    dtype = column["dtype"].lower()
+    if dtype.startswith(("datetime", "timestamp")):
+        return "2020-02-03"
+    if dtype.startswith(("int", "uint", "float", "bfloat", "double")):
+        return 1
+    if dtype.startswith("bool") or column.get("holds") == "booleans":
+        return True
+    return 1 if column.get("holds") == "numbers" else "a"

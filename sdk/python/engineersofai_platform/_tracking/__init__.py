@@ -1,0 +1,1 @@
+"""Records what a run logs to a journal on disk, and uploads that journal."""

@@ -1,0 +1,1 @@
+"""The step cache: keys, recorded dependencies, and the decision to reuse a result."""

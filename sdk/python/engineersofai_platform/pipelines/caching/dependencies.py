@@ -1,0 +1,197 @@
+"""The record of what a step depended on, which is stored with its result and checked before the result is reused."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+
+from ..._errors import PlatformError
+from .. import declaring, script
+from . import sources, states
+from .states import CONTENT, LISTING, MISSING, OUTPUT, SCRATCH, STATUS, TREE, is_within, state_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+    from typing import Any, Optional
+
+    from .tracing import Trace
+
+SUBPROCESS, NATIVE = "a subprocess", "native code"
+# Compiled packages that open files only through Python.
+_TRANSPARENT = ("numpy", "yaml", "_yaml", "markupsafe", "charset_normalizer", "pydantic_core", "psutil")
+# Modules that start processes without an audit event.
+_SPAWNERS = (".popen_spawn_posix", ".popen_forkserver", ".popen_loky_posix")
+_MAX_SCANNED_BYTES, _MAX_SCANNED_FILES, _MAX_SCANNED_OBJECTS = 1 << 20, 1000, 200_000
+# An absolute path within a text: up to the next blank, or with blanks up to the next quote.
+_START = r"(?:(?<![\w./~*])|(?<=://))(~?/[\w.]"
+_PATHS = (_START + r"[^\s\"',;:|<>()\\]*)", _START + r"[^\n\"']*)")
+
+
+def record(trace: Trace, arguments: set[str]) -> dict[str, Any]:
+    """Ends a trace and returns its record. `arguments` are the strings in the step's arguments."""
+    trace.stop()
+    opaque = _opaque(trace)
+    modules, literals = _modules(trace)
+    unchecked = ["network reads"] if trace.has_network else []
+    files = dict(_files(trace))
+    if opaque:
+        variables = [value for name, value in os.environ.items() if name in literals]
+        for path in _named_paths(trace, [*arguments, *literals, *variables, *trace.commands, *sys.argv[1:]]):
+            try:
+                files.setdefault((TREE, path), state_of(TREE, path, {}))
+            except PlatformError:
+                unchecked.append(path)
+    return {
+        "modules": modules,
+        "files": sorted([kind, path, state] for (kind, path), state in files.items()),
+        "opaque": opaque,
+        "project": _visible(trace.project, opaque),
+        "unchecked": unchecked,
+        "download": trace.download,
+        "error": trace.error,
+    }
+
+
+def change(recorded: dict[str, Any], current: Callable[[str, str], Optional[str]]) -> Optional[str]:
+    """The first dependency that has changed, in words. `current` gives the state of one, or None to skip it."""
+    project = states.manifest()
+    for path, then in recorded["modules"].items():
+        if project.get(path) != then["sha256"] and _source_hash(path, then) != then["hash"]:
+            return f"{path} changed"
+    for kind, path, then in recorded["files"]:
+        now = current(kind, path)
+        if now is not None and now != then and (kind, now) != (SCRATCH, MISSING):
+            if kind == LISTING and now != MISSING:
+                return f"the list of files in {'the project' if path == '.' else path} changed"
+            return _describe(path, then, now)
+    opaque, before = recorded["opaque"], recorded["project"]
+    visible = _visible(project, opaque)
+    for path, _ in sorted(visible.items() ^ before.items()):
+        what = _describe(path, before.get(path, MISSING), visible.get(path, MISSING))
+        return f"{what}, and {opaque} may read it" if opaque else what
+    return None
+
+
+def _describe(path: str, then: str, now: str) -> str:
+    return f"{path} {'is new' if then == MISSING else 'is missing' if now == MISSING else 'changed'}"
+
+
+def _visible(project: dict[str, str], opaque: Optional[str]) -> dict[str, str]:
+    """The paths that count although no use of them was observed. Links always do: the trace only has their targets."""
+    return {
+        path: state
+        for path, state in project.items()
+        if opaque == SUBPROCESS or opaque == NATIVE and not path.endswith(".py") or state.startswith(states.LINK)
+    }
+
+
+def _source_hash(path: str, then: dict[str, Any]) -> Optional[str]:
+    try:
+        return sources.hash_of(sources.statements(os.path.join(script.ROOT, path), then["decorators"], then["used"]))
+    except (OSError, SyntaxError, ValueError):
+        return None
+
+
+def _opaque(trace: Trace) -> Optional[str]:
+    """What may have read files unobserved."""
+    if trace.commands or any(name.endswith(_SPAWNERS) for name in list(sys.modules)):
+        return SUBPROCESS
+    for name, namespace in script.namespaces():
+        file = str(namespace.get("__file__"))
+        is_compiled = file.endswith(".so") and "/lib-dynload/" not in file or name in ("_dbm", "_gdbm")
+        if is_compiled and name.partition(".")[0] not in _TRANSPARENT:
+            return NATIVE
+    return NATIVE if trace.has_native_code else None
+
+
+def _modules(trace: Trace) -> tuple[dict[str, Any], set[str]]:
+    """The record of each module of the project that was run, and their string literals."""
+    loaded = {str(namespace.get("__file__")): namespace for _, namespace in script.namespaces()}
+    own = {trace.locate(file): one for file, one in loaded.items() if file.startswith(script.ROOT + os.sep)}
+    found, literals = {}, set()
+    for path in sorted(trace.modules | {one for one in own if one and one in trace.project and one.endswith(".py")}):
+        namespace = own.get(path, {})
+        if namespace.get("__name__") == "__main__" and "__builtins__" not in namespace:
+            # The step is in another module, and the script was not run.
+            continue
+        # Lookups are only watched on the script.
+        used = {sources.ANY_NAME, *declaring.called}
+        if namespace.get("__name__") == "__main__":
+            used = declaring.called | trace.names
+        spelled = sources.decorators(namespace)
+        found[path] = {"sha256": trace.project[path], "decorators": spelled, "used": sorted(used), "hash": ""}
+        try:
+            kept = sources.statements(os.path.join(script.ROOT, path), spelled, used)
+        except (OSError, SyntaxError, ValueError):
+            continue
+        found[path]["hash"] = sources.hash_of(kept)
+        literals |= sources.strings(kept)
+    trace.modules = set(found)
+    return found, literals
+
+
+def _temporary_folder() -> str:
+    return os.path.abspath(os.environ.get("TMPDIR") or "/tmp")
+
+
+def _is_of_run(path: str) -> bool:
+    """Whether it is or contains one of the folders that each run has for itself."""
+    return any(is_within(own, path) for own in (script.ROOT, _temporary_folder(), os.path.expanduser("~")))
+
+
+def _files(trace: Trace) -> Iterator[tuple[tuple[str, str], str]]:
+    for (kind, path), state in list(trace.files.items()):
+        if is_within(path, states.INPUTS) or kind != LISTING and _is_of_run(path):
+            continue
+        if path in trace.written and (kind == STATUS or not state):
+            # A result often names such a file, and another run may have overwritten it since.
+            kind = SCRATCH if is_within(path, _temporary_folder()) else OUTPUT
+            yield (kind, path), state_of(kind, path, {})
+        elif kind != STATUS or not (path in trace.modules or path in trace.appended or (CONTENT, path) in trace.files):
+            yield (kind, path), state
+
+
+def _named_paths(trace: Trace, texts: Iterable[str]) -> set[str]:
+    """Existing paths outside the project that native code or a subprocess may have been given."""
+    import glob
+
+    candidates: set[str] = set()
+    for text in [*texts, *_small_files(trace)]:
+        candidates.update(found.rstrip() for pattern in _PATHS for found in re.findall(pattern, text))
+    paths = set()
+    for candidate in candidates:
+        for match in glob.glob(re.sub(r"\{[^}]*\}?|%\w+", "*", os.path.expanduser(candidate))):
+            # A later file may match the pattern, too.
+            fixed = re.split(r"/[^/]*[*?\[{%]", os.path.expanduser(candidate))[0]
+            paths.add(trace.locate(match if _is_of_run(fixed or "/") else fixed))
+    changed = trace.written | trace.appended
+    return {one for one in paths if one and os.path.isabs(one) and not _is_of_run(one) and one not in changed}
+
+
+def _small_files(trace: Trace) -> Iterator[str]:
+    """The text in the small files that the step has read, such as settings and lists of files."""
+    for path in [path for kind, path in list(trace.files) if kind == CONTENT][:_MAX_SCANNED_FILES]:
+        file = os.path.join(script.ROOT, path)
+        if os.path.isfile(file) and os.access(file, os.R_OK) and os.path.getsize(file) <= _MAX_SCANNED_BYTES:
+            with open(file, "rb") as opened:
+                content = opened.read()
+            if b"\0" not in content:
+                yield content.decode(errors="replace")
+
+
+def strings_in(arguments: Any) -> set[str]:
+    """The strings and paths with a slash in a step's arguments, also inside objects."""
+    import gc
+
+    found, seen, waiting = set(), set(), [arguments]
+    for value in waiting:
+        kind = type(value)
+        if issubclass(kind, str) or str(kind.__module__).startswith("pathlib") and hasattr(kind, "__fspath__"):
+            found.add(str(value))
+        elif id(value) not in seen and not issubclass(kind, (type, type(sys), type(strings_in))):
+            seen.add(id(value))
+            if len(waiting) < _MAX_SCANNED_OBJECTS:
+                waiting += gc.get_referents(value)[:_MAX_SCANNED_OBJECTS]
+    return {text for text in found if "/" in text}

@@ -1,0 +1,141 @@
+"""Fingerprints of data: hashes that change when the content of a file, a folder or an object in a store changes."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import time
+from urllib.parse import unquote, urlsplit
+
+from ... import _settings
+from ..._errors import PlatformError, reason
+from ..._tracking.journal import sha256_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+# A folder with more files takes longer to compare than most steps take to run.
+MOST_FILES = 200_000
+# The hash of a larger file is remembered, by its size and times.
+REMEMBERED_FROM_BYTES = 16 << 20
+# A file that was written a moment ago may be written again within the same tick of its file system's clock.
+SETTLED_SECONDS = 2.0
+ANSWER_SECONDS = 60.0
+_URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://\S")
+_WILDCARD = re.compile(r"[*?\[]")
+# Marks of the content in listings of S3, Google Cloud Storage and Azure.
+_CONTENT_MARKS = ("ETag", "etag", "md5Hash", "crc32c")
+
+
+def digest(*parts: Any) -> str:
+    """The SHA-256 of texts."""
+    return hashlib.sha256("\0".join(map(str, parts)).encode("utf-8", "surrogatepass")).hexdigest()
+
+
+def names_data(text: str) -> bool:
+    """Whether a text is a URL, or the path or pattern of something that exists. `/` and `.` are more often separators."""
+    if len(text) > 4096 or "\n" in text or "\0" in text or not text.strip("./"):
+        return False
+    return bool(_URL.match(text)) or os.path.exists(text) or bool(_matches(text))
+
+
+def _matches(pattern: str) -> list[str]:
+    """What a pattern such as `/data/*.csv` stands for."""
+    import glob
+
+    is_pattern = _WILDCARD.search(pattern) and "/" in pattern and " " not in pattern
+    return sorted(glob.glob(pattern, recursive=True)) if is_pattern else []
+
+
+def shown(address: str) -> str:
+    """An address without the password and the signature that it may hold."""
+    if _URL.match(address):
+        address = re.sub(r"://[^/]*@", "://", address).partition("?")[0]
+    return address.encode("utf-8", "replace")[:1000].decode("utf-8", "ignore")
+
+
+def fingerprint(address: str) -> str:
+    """The fingerprint of what is at an address. Raises PlatformError with the reason if it cannot be read."""
+    try:
+        if address.startswith("file://"):
+            return _of_path(unquote(urlsplit(address).path))
+        if address.startswith(("http://", "https://")):
+            return _of_download(address)
+        return _of_store(address) if _URL.match(address) else _of_path(address)
+    except PlatformError:
+        raise
+    except Exception as error:  # each store's package has errors of its own
+        why = reason(error).replace(address, shown(address))
+        raise PlatformError(f"cannot read {shown(address)}: {why}") from None
+
+
+def _of_path(path: str) -> str:
+    if os.path.isfile(path):
+        return _of_file(path)
+    if not os.path.exists(path) and _matches(path):
+        return digest(*(digest(one, _of_path(one)) for one in _matches(path)))
+    files: list[str] = []
+
+    def fail(error: OSError) -> None:
+        raise error
+
+    for folder, inner, names in os.walk(path, onerror=fail, followlinks=True):
+        inner[:] = [name for name in inner if name != "__pycache__"]
+        files += filter(os.path.isfile, (os.path.join(folder, name) for name in names))
+        if len(files) > MOST_FILES:
+            raise PlatformError(f"{path} has more than {MOST_FILES:,} files")
+    return digest(*(digest(os.path.relpath(file, path), _of_file(file)) for file in sorted(files)))
+
+
+def _of_file(path: str) -> str:
+    about = os.stat(path)
+    if about.st_size < REMEMBERED_FROM_BYTES or time.time() - about.st_ctime < SETTLED_SECONDS:
+        return sha256_of(path)
+    version = digest(os.path.realpath(path), about.st_ino, about.st_size, about.st_mtime_ns, about.st_ctime_ns)
+    note = os.path.join(_settings.cache_folder(), "fingerprints", version)
+    with contextlib.suppress(OSError), open(note, encoding="ascii") as file:
+        remembered = file.read()
+        if len(remembered) == 64:
+            return remembered
+    found = sha256_of(path)
+    with contextlib.suppress(OSError):
+        os.makedirs(os.path.dirname(note), exist_ok=True)
+        with open(note, "w", encoding="ascii") as file:
+            file.write(found)
+    return found
+
+
+def _of_download(url: str) -> str:
+    """The server's own mark of the content. Without one the content is read: `Last-Modified` counts whole seconds."""
+    import urllib.request
+
+    with urllib.request.urlopen(url, timeout=ANSWER_SECONDS) as answer:
+        mark: Optional[str] = answer.headers.get("ETag")
+        if mark and not mark.startswith("W/"):
+            return digest(mark)
+        content = hashlib.sha256()
+        for block in iter(lambda: answer.read(1 << 20), b""):
+            content.update(block)
+        return content.hexdigest()
+
+
+def _of_store(url: str) -> str:
+    """By fsspec, as pandas reads such addresses: one listing, and no download."""
+    try:
+        import fsspec  # type: ignore[import-not-found, import-untyped, unused-ignore]
+    except ImportError:
+        raise PlatformError(
+            f"cannot read {shown(url)} without fsspec; add the store's package, such as s3fs, to requirements.txt"
+        ) from None
+    store, path = fsspec.core.url_to_fs(url, skip_instance_cache=True)
+    found = store.glob(path, detail=True) if _WILDCARD.search(path) else store.find(path, detail=True)
+    if not found:
+        raise PlatformError(f"no files found at {shown(url)}")
+    marks = []
+    for name, about in sorted(found.items()):
+        mark = next((about[key] for key in _CONTENT_MARKS if about.get(key)), None)
+        marks.append(digest(name, mark or store.ukey(name)))
+    return digest(*marks)

@@ -1,0 +1,129 @@
+"""Decides for each call of a step whether an earlier run is reused, and says why.
+
+The key of a call only finds candidates. One of them is reused if its record of dependencies still holds.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+from urllib.parse import urlencode
+
+from ..._errors import PlatformError, say
+from .. import script
+from . import dependencies, fingerprints, states
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+    from ..connection import Connection
+    from ..requests import Request
+
+_MAX_REASON_BYTES = 500
+
+
+class History:
+    """The run of a pipeline, and the steps of the run before it."""
+
+    def __init__(self, connection: Connection, name: str, run: str) -> None:
+        self.connection, self.name, self.run = connection, name, run
+        self.spec = connection.get(f"/v1/runs/{run}")["spec"]
+
+    @functools.cached_property
+    def previous(self) -> dict[str, dict[str, Any]]:
+        """Those steps, by the name of their run and of their function."""
+        listed = self.connection.get(f"/v1/pipelines?{urlencode({'name': self.name, 'limit': 10})}")["pipelines"]
+        earlier = [one["run"]["id"] for one in listed if one["run"]["id"] != self.run and one["step_count"]]
+        steps = self.connection.get(f"/v1/pipelines/{earlier[0]}")["steps"] if earlier else []
+        return {step[by]: step for by in ("function", "name") for step in steps}
+
+
+class Cache:
+    """The decisions for the calls of one `map`. A file that they share is read once."""
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._connection = history.connection
+        self._state = functools.cache(lambda kind, path: states.state_of(kind, path, states.manifest()))
+        self._verified: set[str] = set()
+
+    def decide(self, request: Request, bypass: Optional[str]) -> dict[str, Any]:
+        """The body for the server. `bypass` is a reason to reuse nothing."""
+        body = request.body
+        query = {"key": body["key"], **{name: value for name, value in body["options"].items() if name == "image"}}
+        found = self._connection.find(f"/v1/pipelines/{self._history.run}/cache?{urlencode(query)}")
+        if found is None:
+            say("steps are not cached until all coordinators are upgraded", once="cache")
+            return {**body, "key": fingerprints.digest(body["key"], self._history.run)}
+        reuse, reason = None, bypass
+        for candidate in [] if bypass else found["steps"]:
+            is_valid, why = self._check(candidate, request)
+            if is_valid:
+                reuse, reason = candidate["run"], why
+                break
+            reason = reason or why
+        reason = (reason or self._miss(request)).encode(errors="replace")[:_MAX_REASON_BYTES].decode(errors="ignore")
+        return {**body, "reuse": reuse, "cache_reason": reason}
+
+    def stale(self, view: dict[str, Any], request: Request) -> Optional[str]:
+        """Why the run of another pipeline cannot be used, if it was still in flight when it was chosen."""
+        if not view["cached"] or view["run"] in self._verified:
+            return None
+        self._state.cache_clear()
+        is_valid, why = self._check(view, request)
+        return None if is_valid else why
+
+    def _check(self, view: dict[str, Any], request: Request) -> tuple[bool, str]:
+        run, has_ended = view["run"], view["state"] == "succeeded"
+        recorded = self._connection.dependencies(run) if has_ended else None
+        if recorded is None:
+            if view.get("source_sha256") == self._history.spec.get("source_sha256"):
+                return True, "same project folder and arguments"
+            return False, f"the project changed, and {run} has no record of what it read"
+        changed = recorded["error"] or self._change(recorded, request)
+        if changed:
+            return False, changed
+        if recorded["download"] and not any("://" in address for address in request.checked | request.by_name):
+            return False, f"it downloads from {recorded['download']}; pass the URL as an argument"
+        self._verified.add(run)
+        unchecked = ", ".join(recorded["unchecked"])
+        return True, f"unchanged; not checked: {unchecked}" if unchecked else "unchanged"
+
+    def _change(self, recorded: dict[str, Any], request: Request) -> Optional[str]:
+        in_key = {os.path.normpath(address) for address in request.checked if os.path.isabs(address)}
+        by_name = set(map(os.path.normpath, request.by_name))
+
+        def current(kind: str, path: str) -> Optional[str]:
+            # The key has these by content, which also holds for a large file that was only copied again.
+            is_in_key = any(path.rsplit("/", up)[0] in in_key for up in range(path.count("/")))
+            is_named = path in by_name or os.path.join(script.ROOT, path) in by_name
+            is_skipped = is_named or is_in_key and kind != states.LISTING and not os.path.islink(path)
+            return None if is_skipped and kind not in (states.OUTPUT, states.SCRATCH) else self._state(kind, path)
+
+        try:
+            return dependencies.change(recorded, current)
+        except PlatformError as error:
+            return str(error)
+
+    def _miss(self, request: Request) -> str:
+        """Why no run has this key, compared with the previous run of the pipeline."""
+        body, previous = request.body, self._history.previous
+        before = previous.get(body["name"]) or previous.get(body["function"])
+        if before is None:
+            return "no earlier result"
+        if before["name"] != body["name"]:
+            return "new arguments"
+        if before["state"] != "succeeded":
+            return f"{before['run']} did not succeed"
+        then = {source["address"]: source.get("fingerprint") for source in before["data"]}
+        for source in body["data"]:
+            if then.get(source["address"], source["fingerprint"]) != source["fingerprint"]:
+                return f"{source['address']} changed"
+        if before["code"] != body["code"]:
+            recorded = self._connection.dependencies(before["run"])
+            return recorded and self._change(recorded, request) or "its code or a global variable changed"
+        if self._connection.get(f"/v1/runs/{before['run']}")["spec"]["command"] == body["command"]:
+            return "packages, image, GPUs or environment changed"
+        inputs = [run for run in body["needs"] if run not in before["needs"]]
+        return f"new input from {inputs[0]}" if inputs else "arguments or global variables changed"

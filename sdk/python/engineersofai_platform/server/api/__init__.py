@@ -1,0 +1,1 @@
+"""The HTTP layer: routes, request formats, admission and batching."""

@@ -1,0 +1,174 @@
+"""Converts a CSV request into rows. The model's signature decides the type of each column."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from typing import Any, NamedTuple, Optional
+
+from ...tables import files, inference
+from ...tables.cells import number_readings
+from ...tables.files import Sheet, TableError
+from ...tables.formats import Format
+from ..schema.columns import Column, Refused
+
+SOURCE = "the CSV file"
+_KINDS = {
+    **dict.fromkeys(("whole", "number", "numbers"), "number"),
+    **dict.fromkeys(("boolean", "booleans"), "boolean"),
+    **dict.fromkeys(("text", "period", "duration", "decimals"), "text"),
+    **dict.fromkeys(("date", "dates", "times"), "date"),
+}
+
+
+class CsvRows(NamedTuple):
+    """Rows as a JSON request would have them, and what the caller should know about how they were read."""
+
+    rows: list[Any]
+    labels: list[Any]
+    notes: list[str]
+
+
+def is_csv(content_type: str) -> bool:
+    """Whether a request with this header is CSV."""
+    return content_type.partition(";")[0].strip().lower() in ("text/csv", "text/tab-separated-values")
+
+
+def read(
+    content: bytes, inputs: Optional[dict[str, Any]], selected: Sequence[str] = (), label: Optional[str] = None
+) -> CsvRows:
+    """`selected` are the columns of a model whose inputs have no names. `label` is empty to find the labels' column."""
+    try:
+        return _read(files.decode(content, SOURCE), inputs or {}, selected, label)
+    except TableError as error:
+        raise Refused(str(error)) from None
+
+
+def with_empty_texts(inputs: Optional[dict[str, Any]], reference: Optional[dict[str, Any]]) -> Optional[dict[str, Any]]:
+    """Marks the columns in which a blank cell is the empty text: training had that text, and no missing value."""
+    if inputs is None or inputs.get("kind") != "table":
+        return inputs
+    trained = (reference or {}).get("inputs", ())
+    names = {one["name"] for one in trained if "" in one.get("values", ()) and not one["shares"][-1]}
+    return {**inputs, "empty_texts": names}
+
+
+def _read(text: str, inputs: dict[str, Any], selected: Sequence[str], label: Optional[str]) -> CsvRows:
+    named = _named_columns(inputs)
+    if named and selected:
+        raise Refused(f"the model selects its columns by name: {', '.join(named)}; leave out --input-column")
+    expected = [*named, *selected, *filter(None, [label])]
+    sheet = files.split(text, SOURCE, expected) if expected else _split_unnamed(text)
+    taken = {sheet.require(name): one for name, one in named.items() if not one.is_optional or sheet.find(name)}
+    names = list(taken) or [sheet.require(name) for name in selected]
+    labels = []
+    if label is not None:
+        label = sheet.require(label) if label else _label_column(sheet, names)
+        labels = inference.convert(sheet, label, Format("text"))
+        if None in labels:
+            raise Refused(f"line {sheet.lines[labels.index(None)]} of {SOURCE} has no label; add it or remove the row")
+    names = names or [name for name in sheet.columns if name != label]
+    if named:
+        values = _values(sheet, taken, inputs.get("empty_texts", ()))
+        rows: list[Any] = [dict(zip((one.name for one in taken.values()), row)) for row in values]
+    else:
+        rows = _unnamed_rows(sheet, names, inputs)
+    if unused := [name for name in sheet.columns if name not in names and name != label]:
+        sheet.notes.append(f"ignored columns: {', '.join(unused)}")
+    if sheet.lines[-1] - sheet.lines[0] >= len(rows):
+        sheet.notes.append(
+            f"{len(rows)} rows in lines {sheet.lines[0]} to {sheet.lines[-1]}; empty rows get no prediction"
+        )
+    return CsvRows(rows, labels, sheet.notes)
+
+
+def _split_unnamed(text: str) -> Sheet:
+    """A first line of numbers is data, unless it is pandas' header for an array: 0, 1, 2."""
+    sheet = files.split(text, SOURCE, has_header=False)
+    first = [column[0].strip() for column in sheet.columns.values() if not Format("number").is_missing(column[0])]
+    is_numbering = len(first) > 2 and first == [str(at) for at in range(len(first))]
+    if all(number_readings(cell)[0] for cell in first) and not is_numbering:
+        sheet.notes.append("the first line has only numbers, so it is read as data")
+        return sheet
+    sheet = files.split(text, SOURCE)
+    sheet.notes.append(f"the first line is read as the header: {', '.join(sheet.columns)[:200]}")
+    return sheet
+
+
+def _label_column(sheet: Sheet, inputs: list[str]) -> str:
+    others = [name for name in sheet.columns if name not in inputs]
+    found = others[0] if len(others) == 1 else sheet.find("label")
+    if found is None or found in inputs:
+        raise Refused(
+            "name the column with the labels with --label-column (?label_column= by HTTP); "
+            f"{SOURCE} has {', '.join(others) or 'only inputs of the model'}"
+        )
+    sheet.notes.append(f"labels are read from the column {found}")
+    return found
+
+
+def _column(name: str, described: Optional[dict[str, Any]]) -> Column:
+    """The column for the innermost values of a list, an array or a scalar."""
+    while described and described.get("kind") == "list":
+        described = described.get("items")
+    return Column({"dtype": "object", **(described or {}), "name": name})
+
+
+def _named_columns(inputs: dict[str, Any]) -> dict[str, Column]:
+    if inputs.get("kind") == "table":
+        return {one["name"]: Column(one) for one in inputs["columns"]}
+    fields = (inputs.get("items") or inputs).get("fields", {})
+    return {name: _column(name, field) for name, field in fields.items()}
+
+
+def _unnamed_rows(sheet: Sheet, names: list[str], inputs: dict[str, Any]) -> list[Any]:
+    is_scalar = (inputs.get("items") or inputs).get("kind") == "scalar"
+    shape = inputs["shape"][1:] if inputs.get("kind") == "tensor" else [] if is_scalar else [-1]
+    if len(shape) > 1:
+        raise Refused(f"the model takes rows of the shape {shape}, which CSV cannot hold; send JSON")
+    width = shape[0] if shape else 1
+    if not names or width not in (-1, len(names)):
+        raise Refused(
+            f"{SOURCE} has {len(names)} input columns ({', '.join(names)}), and the model takes {abs(width)}; "
+            "select them with --input-column (?input_column= by HTTP)"
+        )
+    if len(names) > 1:
+        sheet.notes.append(f"the model's inputs have no names, so it gets this order: {', '.join(names)[:200]}")
+    return [list(row) if shape else row[0] for row in _values(sheet, {name: _column(name, inputs) for name in names})]
+
+
+def _format(sheet: Sheet, name: str, column: Column) -> Format:
+    if column.format is not None:
+        return column.format
+    if column.categories:
+        kinds = {bool: "boolean", int: "number", float: "number"}
+        return Format(kinds.get(type(column.categories[0]), "text"))
+    kind = _KINDS.get(column.holds if column.family == "object" else column.family)
+    if kind is None:
+        kind = inference.infer(sheet.columns[name], ())[0].kind.replace("date", "text")
+        sheet.notes.append(f"{name}: read as {kind}; the model's signature has no type for it")
+    elif kind == "date" and any(re.search(r":\d\d.*[-+A-Z]", cell.rstrip("APM ")) for cell in sheet.columns[name]):
+        # Only the signature knows what a time zone means for this column.
+        kind = "text"
+    elif kind == "number" and any(cell.strip().lower() in ("true", "false") for cell in sheet.columns[name]):
+        kind = "boolean"
+    return Format(kind)
+
+
+def _values(sheet: Sheet, taken: dict[str, Column], empty_texts: Collection[str] = ()) -> list[tuple[Any, ...]]:
+    formats = {name: _format(sheet, name, column) for name, column in taken.items()}
+    columns = []
+    for name, known in inference.settle(sheet, formats, is_request=True).items():
+        cells = sheet.columns[name]
+        if known.kind == "text" and taken[name].format is None:
+            blank = "" if taken[name].name in empty_texts or "" in (taken[name].categories or ()) else None
+            # The model may have been trained on text with its surrounding spaces.
+            values: list[Any] = [cell or blank for cell in cells]
+        else:
+            values = inference.convert(sheet, name, known)
+        if missing := inference.describe_missing(cells, values):
+            sheet.notes.append(f"{name}: {missing}")
+        if str(known) != known.kind:
+            sheet.notes.append(f"{name}: read as {known}")
+        columns.append(values)
+    return list(zip(*columns))

@@ -1,0 +1,259 @@
+"""The tensors of the Open Inference Protocol, version 2: named, typed, flat or nested.
+
+https://github.com/kserve/open-inference-protocol
+"""
+
+from __future__ import annotations
+
+import json
+
+from ..._models.signatures import plain
+from ..schema.inputs import Refused
+from .bodies import parsed
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+# The protocol's names of types, beside NumPy's.
+DATATYPES = {
+    "BOOL": "bool",
+    "UINT8": "uint8",
+    "UINT16": "uint16",
+    "UINT32": "uint32",
+    "UINT64": "uint64",
+    "INT8": "int8",
+    "INT16": "int16",
+    "INT32": "int32",
+    "INT64": "int64",
+    "FP16": "float16",
+    "FP32": "float32",
+    "FP64": "float64",
+    "BYTES": "object",
+}
+
+
+def datatype(dtype: str) -> str:
+    """The protocol's name of a NumPy type; text and all that has none is `BYTES`."""
+    return next((name for name, known in DATATYPES.items() if known == dtype), "BYTES")
+
+
+# NumPy has no more.
+MOST_DIMENSIONS = 32
+
+
+# The extension by which data follow the JSON as they lie in memory, and the header that tells where it ends.
+BINARY = "binary_tensor_data"
+JSON_LENGTH = "inference-header-content-length"
+
+
+class Request:
+    """An inference request: its rows, and the outputs that it wants."""
+
+    def __init__(self, content: Any, json_length: Optional[str], side: Optional[dict[str, Any]]) -> None:
+        tail = b""
+        if json_length is not None:
+            if not json_length.isdecimal() or int(json_length) > len(content):
+                raise Refused(f"{JSON_LENGTH} is {json_length!r}; the body has {len(content)} bytes")
+            content, tail = bytes(content[: int(json_length)]), bytes(content[int(json_length) :])
+        body = parsed(content)
+        given = body.get("inputs") if isinstance(body, dict) else None
+        if not isinstance(given, list) or not given:
+            raise Refused('the body has no inputs; give {"inputs": [{"name", "shape", "datatype", "data"}]}')
+        self.rows = _rows_of(_with_data(given, tail), side)
+        self.id = body.get("id")
+        outputs = body.get("outputs") or []
+        if not isinstance(outputs, list) or not all(isinstance(one, dict) and "name" in one for one in outputs):
+            raise Refused('outputs must be a list of objects with a name: [{"name": "output"}]')
+        self.is_binary = _parameter(body, "binary_data_output", False)
+        # Each output's name, and whether its data are wanted as they lie in memory.
+        self.outputs = {str(one["name"]): _parameter(one, "binary_data", self.is_binary) for one in outputs}
+
+
+def _parameter(holder: dict[str, Any], name: str, default: Any) -> Any:
+    parameters = holder.get("parameters")
+    return parameters.get(name, default) if isinstance(parameters, dict) else default
+
+
+def _with_data(given: list[Any], tail: bytes) -> list[Any]:
+    """The inputs, each with its data: those that follow the JSON are read from there, one after the other."""
+    tensors = []
+    for tensor in given:
+        size = _parameter(tensor, "binary_data_size", None) if isinstance(tensor, dict) else None
+        if size is not None:
+            if type(size) is not int or not 0 <= size <= len(tail):
+                raise Refused(f"binary_data_size is {size!r}; {len(tail)} bytes follow the JSON")
+            tensor, tail = {**tensor, "data": _unpacked(tail[:size], str(tensor.get("datatype")))}, tail[size:]
+        tensors.append(tensor)
+    if tail:
+        raise Refused(f"{len(tail)} bytes follow the JSON that no input's binary_data_size accounts for")
+    return tensors
+
+
+def _unpacked(data: bytes, kind: str) -> list[Any]:
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    if kind != "BYTES":
+        dtype = numpy.dtype(DATATYPES.get(kind, "uint8")).newbyteorder("<")
+        if len(data) % dtype.itemsize:
+            raise Refused(f"{len(data)} bytes is not a multiple of the size of {kind}")
+        return numpy.frombuffer(data, dtype).tolist()  # type: ignore[no-any-return]
+    # Each text after its length.
+    texts, place = [], 0
+    while place < len(data):
+        end = place + 4 + int.from_bytes(data[place : place + 4], "little")
+        if end > len(data):
+            raise Refused("the data of a BYTES input ends in the middle of a string")
+        try:
+            texts.append(data[place + 4 : end].decode())
+        except UnicodeDecodeError as error:
+            raise Refused(f"the data of a BYTES input is not UTF-8: {error}") from error
+        place = end
+    return texts
+
+
+def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
+    """The rows of the inputs: an object each where they are named as the signature names its columns, else the
+    first axis of the one that there is."""
+    tensors = {}
+    for tensor in given:
+        if not isinstance(tensor, dict) or not {"name", "shape", "datatype", "data"} <= set(tensor):
+            raise Refused("each input needs name, shape, datatype and data")
+        if tensor["datatype"] not in DATATYPES:
+            raise Refused(f"datatype {tensor['datatype']!r} is unknown; expected one of {', '.join(DATATYPES)}")
+        tensors[str(tensor["name"])] = _nested(tensor)
+    if len({len(rows) for rows in tensors.values()}) > 1:
+        raise Refused("the inputs differ in their first axis; give each row a value in every input")
+    side = _of_records(side)
+    names = {str(one["name"]) for one in side.get("columns", [])} or set(side.get("fields", []))
+    if len(tensors) == 1 and set(tensors) != names:
+        rows = next(iter(tensors.values()))
+        # Clients that send lists give them a second axis.
+        takes_values = (side.get("items") or {}).get("kind") == "scalar" or side.get("shape") == [-1]
+        return _without_second_axis(rows) if takes_values else rows
+    # And so they do with the columns of tables.
+    tensors = {name: _without_second_axis(rows) if _is_flat(side, name) else rows for name, rows in tensors.items()}
+    return [dict(zip(tensors, row)) for row in zip(*tensors.values())]
+
+
+def taken(side: Optional[dict[str, Any]]) -> list[dict[str, Any]]:
+    """The tensors of a signature's inputs: records are sent field by field."""
+    return described(_of_records(side), "input")
+
+
+def _of_records(side: Optional[dict[str, Any]]) -> dict[str, Any]:
+    """A signature, or of a list of records that of one record."""
+    items = (side or {}).get("items") or {}
+    return items if items.get("kind") == "mapping" else side or {}
+
+
+def _is_flat(side: dict[str, Any], name: str) -> bool:
+    """Whether each row has one value there."""
+    field = (side.get("fields") or {}).get(name) or {}
+    return side.get("kind") == "table" or field.get("kind") == "scalar" or field.get("shape") == [-1]
+
+
+def _without_second_axis(rows: list[Any]) -> list[Any]:
+    is_column = all(isinstance(row, list) and len(row) == 1 for row in rows)
+    return [row[0] for row in rows] if is_column else rows
+
+
+def _nested(tensor: dict[str, Any]) -> list[Any]:
+    """The data as lists within lists, as the shape says."""
+    shape, data = tensor["shape"], tensor["data"]
+    is_shape = isinstance(shape, list) and 0 < len(shape) <= MOST_DIMENSIONS
+    if not is_shape or not all(type(size) is int and size > 0 for size in shape):
+        raise Refused(f"the shape of {tensor['name']} must be a list of 1 to {MOST_DIMENSIONS} sizes above 0")
+    if not isinstance(data, list):
+        raise Refused(f"the data of {tensor['name']} must be a list")
+    flat = data
+    # Flat, or nested as the shape is: nothing between.
+    for _ in shape[1:] if data and isinstance(data[0], list) else []:
+        if not all(isinstance(part, list) for part in flat):
+            raise Refused(f"the data of {tensor['name']} is nested differently from its shape")
+        flat = [value for part in flat for value in part]
+    if any(isinstance(value, (list, dict)) for value in flat):
+        raise Refused(f"the data of {tensor['name']} is nested deeper than its shape says")
+    count = 1
+    for size in shape:
+        count *= size
+    if len(flat) != count:
+        raise Refused(f"{tensor['name']} has {len(flat)} values; its shape {shape} holds {count}")
+    for size in reversed(shape[1:]):
+        flat = [flat[at : at + size] for at in range(0, len(flat), size)]
+    return flat
+
+
+def described(side: Optional[dict[str, Any]], name: str) -> list[dict[str, Any]]:
+    """The tensors of a signature, for the model's metadata."""
+    side = side or {}
+    kind = side.get("kind")
+    if kind == "table":
+        return [
+            {"name": one["name"], "datatype": datatype(one["dtype"].lower()), "shape": [-1]} for one in side["columns"]
+        ]
+    if kind == "mapping":
+        return [tensor for field, inner in side["fields"].items() for tensor in described(inner, field)]
+    if kind == "tensor":
+        return [{"name": name, "datatype": datatype(side["dtype"]), "shape": side["shape"] or [-1]}]
+    shape = [-1]
+    while kind == "list" and (side.get("items") or {}).get("kind") == "list":
+        side = side["items"]
+        shape.append(-1)
+    if kind not in ("list", "scalar"):
+        return []
+    leaf = (side.get("items") or {}) if kind == "list" else side
+    types = {"int": "INT64", "float": "FP64", "bool": "BOOL"}
+    return [{"name": name, "datatype": types.get(str(leaf.get("dtype")), "BYTES"), "shape": shape}]
+
+
+def outputs(answer: Any, name: str) -> list[dict[str, Any]]:
+    """An answer as tensors: one, or for a model that names its answers one for each."""
+    if isinstance(answer, dict) and answer or hasattr(answer, "columns"):
+        return [_output(one, str(field)) for field, one in answer.items()]
+    return [_output(answer, name)]
+
+
+def _output(answer: Any, name: str) -> dict[str, Any]:
+    """An answer as a tensor, of the type that the model gave it."""
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    if hasattr(answer, "detach"):
+        answer = answer.detach().cpu()
+        if str(answer.dtype) == "torch.bfloat16":
+            # NumPy has no such type.
+            answer = answer.float()
+    if hasattr(answer, "toarray"):
+        answer = answer.toarray()
+    try:
+        array = numpy.asarray(answer)
+    except ValueError:
+        # Rows of different lengths.
+        array = numpy.empty(len(answer), dtype=object)
+        array[:] = answer
+    kind = datatype(str(array.dtype))
+    data = plain(array.ravel())
+    if kind == "BYTES":
+        data = [value if isinstance(value, str) else json.dumps(value) for value in data]
+    return {"name": name, "shape": list(array.shape) or [1], "datatype": kind, "data": data}
+
+
+def packed(told: dict[str, Any], wanted: dict[str, bool], is_default: bool) -> tuple[bytes, Optional[int]]:
+    """The body of an answer, and the length of its JSON where data follow that."""
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    tail = []
+    for tensor in told["outputs"]:
+        if not wanted.get(tensor["name"], is_default):
+            continue
+        data, kind = tensor.pop("data"), tensor["datatype"]
+        if kind == "BYTES":
+            texts = [value.encode() for value in data]
+            content = b"".join(len(text).to_bytes(4, "little") + text for text in texts)
+        else:
+            values = [float("nan") if value is None else value for value in data]
+            content = numpy.array(values, dtype=numpy.dtype(DATATYPES[kind]).newbyteorder("<")).tobytes()
+        tensor["parameters"] = {"binary_data_size": len(content)}
+        tail.append(content)
+    head = json.dumps(told, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    return b"".join([head, *tail]), len(head) if tail else None

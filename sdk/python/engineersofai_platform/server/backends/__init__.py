@@ -1,0 +1,1 @@
+"""Framework-specific loaders and inference optimizations."""

@@ -1,0 +1,282 @@
+"""One loader for each format in which models are saved: from its files to what answers."""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+
+from ..._errors import PlatformError
+from ..._models.signatures import describe
+from ..answering import Answering, of_object
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+
+def _numbers(value: Any) -> Any:
+    """A NumPy array of what is not one yet."""
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    return value if hasattr(value, "columns") else numpy.asarray(value)
+
+
+def _skops(manifest: dict[str, Any], path: str) -> Answering:
+    import skops.io  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    return of_object(skops.io.load(path, trusted=skops.io.get_untrusted_types(file=path)))
+
+
+def _joblib(manifest: dict[str, Any], path: str) -> Answering:
+    import joblib  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    return of_object(joblib.load(path))
+
+
+def _pickle(manifest: dict[str, Any], path: str) -> Answering:
+    import pickle
+
+    # Written by cloudpickle, it is read by pickle with cloudpickle installed.
+    with open(path, "rb") as file:
+        return of_object(pickle.load(file))
+
+
+def _xgboost(manifest: dict[str, Any], path: str) -> Answering:
+    import xgboost  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    name = manifest.get("loads_as") or str(manifest.get("class")).rpartition(".")[2]
+    kind: Any = getattr(xgboost, name, None) or _saved_by(path, xgboost)
+    # The file does not say which number stands for none.
+    model = kind() if manifest.get("missing") is None else kind(missing=manifest["missing"])
+    model.load_model(path)
+
+    def predict(inputs: Any) -> Any:
+        if kind is not xgboost.Booster:
+            return model.predict(_numbers(inputs))
+        # Only a table says which of its columns are categories.
+        is_table = hasattr(inputs, "columns")
+        return model.predict(xgboost.DMatrix(_numbers(inputs), enable_categorical=is_table), validate_features=is_table)
+
+    def probabilities(inputs: Any) -> Any:
+        return model.predict_proba(_numbers(inputs))
+
+    return Answering(
+        predict,
+        model,
+        # Its linear booster adds up products.
+        answers_rows_alone="gblinear" not in str(getattr(model, "booster", "")),
+        probabilities=probabilities if hasattr(model, "predict_proba") else None,
+        judges_input=True,
+    )
+
+
+def _saved_by(path: str, xgboost: Any) -> Any:
+    """The class whose `save_model` has written a file: one of a classifier answers with classes."""
+    booster = xgboost.Booster(model_file=path)
+    kinds = {"classifier": xgboost.XGBClassifier, "regressor": xgboost.XGBRegressor, "ranker": xgboost.XGBRanker}
+    try:
+        return kinds[json.loads(booster.attr("scikit_learn"))["_estimator_type"]]
+    except (TypeError, ValueError, LookupError):
+        return xgboost.Booster
+
+
+def _lightgbm(manifest: dict[str, Any], path: str) -> Answering:
+    import lightgbm  # type: ignore[import-not-found, import-untyped, unused-ignore]
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    booster = lightgbm.Booster(model_file=path)
+    # An objective of somebody's own gives scores, of which nobody but its author knows the classes.
+    has_objective = any(line.startswith("objective=") for line in booster.model_to_string(num_iteration=1).splitlines())
+    classes = manifest.get("classes") if has_objective else None
+
+    def scores(inputs: Any) -> Any:
+        return booster.predict(_numbers(inputs))
+
+    def predict(inputs: Any) -> Any:
+        found = scores(inputs)
+        # A classifier of two has one score, that of the second.
+        chosen = (found > 0.5).astype(int) if found.ndim == 1 else found.argmax(axis=1)
+        return [classes[one] for one in chosen]  # type: ignore[index]
+
+    def probabilities(inputs: Any) -> Any:
+        found = scores(inputs)
+        return numpy.stack([1 - found, found], axis=1) if found.ndim == 1 else found
+
+    if not classes:
+        return Answering(scores, booster, answers_rows_alone=True, judges_input=True)
+    return Answering(predict, booster, answers_rows_alone=True, probabilities=probabilities, judges_input=True)
+
+
+def _torch(manifest: dict[str, Any], path: str) -> Answering:
+    import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    device = "cuda" if torch.cuda.is_available() else "cpu"
+    proposals = None
+    if manifest.get("format") == "pt2" or path.endswith(".pt2"):
+        program = torch.export.load(path)
+        model = program.module()
+        # It was exported by an example, and keeps it.
+        proposals = _of_tensors(*(program.example_inputs or ((), {})))
+    elif manifest.get("format") == "torchscript":
+        model = torch.jit.load(path, map_location=device)
+    else:
+        if manifest.get("format") != "files":
+            if not manifest.get("module"):
+                raise PlatformError(
+                    f"only the weights of {manifest.get('class')} were saved ({manifest.get('module_error')}); "
+                    "register a module that can be pickled, or one made by torch.jit.script"
+                )
+            path = os.path.join(os.path.dirname(path), manifest["module"])
+        # It reads TorchScript too.
+        model = torch.load(path, map_location=device, weights_only=False)
+    if not isinstance(model, torch.nn.Module):
+        raise PlatformError(
+            f"{os.path.basename(path)} contains {type(model).__name__}, not a model; save the model itself: "
+            "torch.save(model, path), or torch.jit.script(model).save(path)"
+        )
+    if not type(model).__module__.startswith("torch.fx"):
+        # What was exported was exported as it answers.
+        model.eval()
+    parameter = next(model.parameters(), None)
+    if parameter is not None:
+        device = parameter.device
+
+    def tensor_of(numbers: Any) -> Any:
+        if hasattr(numbers, "columns"):
+            numbers = numbers.to_numpy()
+        tensor = torch.as_tensor(_numbers(numbers), device=device)
+        return tensor.to(parameter.dtype) if tensor.is_floating_point() and parameter is not None else tensor
+
+    def predict(inputs: Any) -> Any:
+        with torch.inference_mode():
+            if isinstance(inputs, dict):
+                return model(**{name: tensor_of(numbers) for name, numbers in inputs.items()})
+            return model(tensor_of(inputs))
+
+    return Answering(predict, model, proposals=proposals, answers_rows_alone=None)
+
+
+def _of_tensors(positional: Any, named: dict[str, Any]) -> Any:
+    """The tensors that a program was exported with, as a signature and rows; nothing where they cannot be rows."""
+    if len(positional) == 1 and not named and hasattr(positional[0], "tolist"):
+        return [(describe(positional[0]), positional[0].tolist())]
+    return []
+
+
+def _keras(manifest: dict[str, Any], path: str) -> Answering:
+    os.environ.setdefault("KERAS_BACKEND", str(manifest.get("backend") or "tensorflow"))
+    import keras  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    # Losses and metrics of somebody's own are for training. Layers of one are found in the model's sources.
+    options: dict[str, Any] = {"compile": False}
+    if not path.endswith(".h5") and int(str(keras.__version__).partition(".")[0]) >= 3:
+        # This process is the sandbox in which a model may run code, and a layer may be a lambda.
+        options["safe_mode"] = False
+    model = keras.models.load_model(path, custom_objects=_own(manifest), **options)
+
+    def predict(inputs: Any) -> Any:
+        if isinstance(inputs, dict):
+            return model.predict({name: _numbers(numbers) for name, numbers in inputs.items()}, verbose=0)
+        return model.predict(_numbers(inputs), verbose=0)
+
+    return Answering(predict, model, answers_rows_alone=None)
+
+
+def _own(manifest: dict[str, Any]) -> dict[str, Any]:
+    """Classes and functions of the code that came with a model, by the names that its layers have for them."""
+    found = {}
+    for source in manifest.get("sources") or []:
+        module = importlib.import_module(source["module"])
+        for name, one in vars(module).items():
+            if getattr(one, "__module__", None) == module.__name__ and callable(one):
+                found[name] = one
+    return found
+
+
+def _saved_model(manifest: dict[str, Any], path: str) -> Answering:
+    import tensorflow  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    model = tensorflow.saved_model.load(path)
+    if callable(model):
+        return Answering(lambda inputs: model(tensorflow.convert_to_tensor(_numbers(inputs))), answers_rows_alone=None)
+    # What was exported for serving has signatures instead, each a function of named tensors.
+    signature = model.signatures["serving_default"]
+    wanted = signature.structured_input_signature[1]
+
+    def predict(inputs: Any) -> Any:
+        given = inputs if isinstance(inputs, dict) else {next(iter(wanted)): inputs}
+        fed = {name: tensorflow.convert_to_tensor(_numbers(given[name]), one.dtype) for name, one in wanted.items()}
+        return next(iter(signature(**fed).values()))
+
+    return Answering(predict, answers_rows_alone=None)
+
+
+def _transformers(manifest: dict[str, Any], path: str) -> Answering:
+    from . import huggingface
+
+    return huggingface.load(manifest, path)
+
+
+def _mlflow(manifest: dict[str, Any], path: str) -> Answering:
+    from . import mlflow_model
+
+    return mlflow_model.load(manifest, path)
+
+
+def _onnx(manifest: dict[str, Any], path: str) -> Answering:
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+    import onnxruntime  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    session = onnxruntime.InferenceSession(path, providers=onnxruntime.get_available_providers())
+    wanted = session.get_inputs()
+    types = {
+        "tensor(float)": "float32",
+        "tensor(double)": "float64",
+        "tensor(float16)": "float16",
+        "tensor(string)": "object",
+    }
+
+    def answers(inputs: Any) -> list[Any]:
+        given = inputs if isinstance(inputs, dict) else {wanted[0].name: inputs}
+        if hasattr(inputs, "columns") and len(wanted) > 1:
+            # Each column by itself, as a table of one.
+            given = {one.name: inputs[[one.name]] for one in wanted}
+        fed = {one.name: numpy.asarray(given[one.name], dtype=types.get(one.type, one.type[7:-1])) for one in wanted}
+        return session.run(None, fed)  # type: ignore[no-any-return]
+
+    def probabilities(inputs: Any) -> Any:
+        scores = answers(inputs)[1]
+        # Converters of scikit-learn's models write a table of class and share for each row.
+        return [list(row.values()) for row in scores] if isinstance(scores, list) else scores
+
+    outputs = [one.name for one in session.get_outputs()]
+    is_classifier = len(outputs) == 2 and "label" in outputs[0] and "prob" in outputs[1]
+    # A classifier's first output is the class, its second the scores.
+    return Answering(
+        lambda inputs: answers(inputs)[0],
+        session,
+        answers_rows_alone=None,
+        probabilities=probabilities if is_classifier else None,
+    )
+
+
+LOADERS: dict[str, Callable[[dict[str, Any], str], Answering]] = {
+    "skops": _skops,
+    "joblib": _joblib,
+    "pickle": _pickle,
+    "cloudpickle": _pickle,
+    "ubj": _xgboost,
+    "json": _xgboost,
+    "text": _lightgbm,
+    "safetensors": _torch,
+    "state_dict": _torch,
+    "torchscript": _torch,
+    "pt2": _torch,
+    "keras": _keras,
+    "saved_model": _saved_model,
+    "save_pretrained": _transformers,
+    "onnx": _onnx,
+    "mlflow": _mlflow,
+}

@@ -1,0 +1,61 @@
+"""Models that MLflow has saved, loaded by MLflow, whatever their framework is."""
+
+from __future__ import annotations
+
+from ..._models.signatures import describe, sample
+from ..answering import Answering
+from ..schema.inputs import example_body, rows_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+    from ..._models.introspection import Proposal
+
+
+def load(manifest: dict[str, Any], path: str) -> Answering:
+    """A model of any flavor, by the function that all of them have."""
+    import mlflow.pyfunc  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    model = mlflow.pyfunc.load_model(path)
+    return Answering(
+        model.predict, proposals=_proposals(model.metadata, path), answers_rows_alone=None, classes=_classes(model)
+    )
+
+
+def _classes(model: Any) -> Any:
+    try:
+        return model.get_raw_model().classes_
+    except (AttributeError, NotImplementedError):
+        return None
+
+
+def _proposals(metadata: Any, path: str) -> Optional[list[Proposal]]:
+    """The example that it was logged with, or a row of its signature."""
+    example = metadata.load_input_example(path)
+    if isinstance(example, tuple):
+        # With parameters, which requests do not carry.
+        example = example[0]
+    if example is None:
+        example = _row_of(metadata.get_input_schema())
+    return None if example is None else [(describe(example), rows_of(example_body(sample(example))))]
+
+
+def _row_of(schema: Any) -> Any:
+    """One row of zeros and empty texts; None where a signature says too little."""
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+    import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    if schema is None:
+        return None
+    if schema.is_tensor_spec():
+        first = schema.inputs[0]
+        return numpy.zeros([max(size, 1) for size in first.shape], first.type) if len(schema.inputs) == 1 else None
+    if not schema.has_input_names():
+        return None
+    try:
+        kinds = {column.name: column.type.to_pandas() for column in schema.inputs}
+        return pandas.DataFrame({name: pandas.Series([0]).astype(kind) for name, kind in kinds.items()})
+    except (AttributeError, TypeError, ValueError):
+        # A column of lists or of objects.
+        return None

@@ -1,0 +1,1 @@
+"""Monitors a served model for drift and live accuracy."""

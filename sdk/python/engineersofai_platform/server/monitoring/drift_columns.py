@@ -1,0 +1,144 @@
+"""Finds the columns of a drift reference in requests, and converts their values to the reference's notation.
+
+The same row can be written in many ways: by name or by position, `0.1` for a float32 0.10000000149, `1` for true, a date
+in milliseconds. None of these differences is drift.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import re
+import struct
+from bisect import bisect_left
+from decimal import Decimal
+from typing import Any, Optional
+
+from ..._errors import say
+from ..._models.drift_reference import MOST_COLUMNS, category_of, is_watched, number_of, rounding_error, value_of
+from ..._models.signatures import plain
+from ..schema.columns import Column, Refused
+from ..schema.inputs import Inputs
+
+# Numbers printed with six digits, or predicted in batches of another size, differ by less than this.
+RELATIVE_ROUNDING = 1e-5
+# `DataFrame.to_json` writes ten decimal places.
+ABSOLUTE_ROUNDING = 1e-10
+
+
+class WatchedColumn:
+    """A column of the reference, its place in a row, and its type in the signature if it has one."""
+
+    def __init__(self, reference: dict[str, Any], title: str, place: int, column: Optional[Column] = None) -> None:
+        self.reference = reference
+        self.title = title
+        self.keys: list[str] = [reference["name"], *([column.name] if column else [])]
+        self._place = place
+        self._column = column
+
+    def values(self, rows: list[Any]) -> list[Any]:
+        """This column of the rows, as the reference would have it."""
+        values = self._parsed([self._cell(row) for row in rows])
+        if self.reference["kind"] == "number":
+            return _without_rounding([_number(value) for value in values], self.reference)
+        listed = self.reference["values"]
+        spellings = {_spelling(parsed): text for parsed, text in zip(self._parsed(listed), listed)}
+        return [value if category_of(value) in listed else spellings.get(_spelling(value), value) for value in values]
+
+    def _cell(self, row: Any) -> Any:
+        key = self.keys[0] if isinstance(row, dict) and self.keys[0] in row else self.keys[-1]
+        value = value_of(row, key, self._place)
+        if self._column is not None and self._column.format is not None:
+            # The format says how text is read as a number, a date or a missing value.
+            with contextlib.suppress(Refused):
+                value = self._column.read(value, 0)
+        return plain(value)
+
+    def _parsed(self, values: list[Any]) -> list[Any]:
+        """Dates, durations and decimals in one notation."""
+        column = self._column
+        if column and (
+            column.family in ("date", "duration", "period") or column.holds in ("dates", "times", "decimals")
+        ):
+            # The reference may have another type than the example. It is compared as text then.
+            with contextlib.suppress(Refused, ImportError, ValueError):
+                parsed = column.array([column.read(value, 0) for value in values])
+                return [plain(float(value) if isinstance(value, Decimal) else value) for value in parsed]
+        return values
+
+
+def input_columns(references: list[dict[str, Any]], taken: Inputs) -> list[WatchedColumn]:
+    """The watched inputs. The reference may have more columns than the signature, another order, or no names."""
+    record = taken.described.get("items") or taken.described
+    columns = taken.columns or [Column({"name": name, "dtype": "object"}) for name in record.get("fields", ())]
+    if taken.kind == "tensor":
+        width = (taken.described["shape"][1:] or [1])[0]
+        if width >= 0 and min(width, MOST_COLUMNS) != len(references):
+            say(f"inputs are not monitored for drift: the reference has {len(references)} columns, the model {width}")
+            return []
+        columns = [Column({**taken.described, "name": one["name"]}) for one in references]
+    places = {column.name: place for place, column in enumerate(columns)}
+    found = [places.get(one["name"], places.get(re.sub(r"\s", "_", one["name"]))) for one in references]
+    if set(found) == {None} and min(len(columns), MOST_COLUMNS) in (0, len(references)):
+        found = list(range(len(references)))
+    watched = []
+    for reference, place in zip(references, found):
+        column = columns[place] if columns and place is not None else None
+        if place is None or column is not None and column.is_optional:
+            say(f"column {reference['name']} is not monitored for drift: the model does not use it")
+        elif is_watched(reference) and place < MOST_COLUMNS:
+            watched.append(WatchedColumn(reference, reference["name"] or "input", place, column))
+    return watched
+
+
+def answer_columns(references: list[dict[str, Any]], input_names: set[str]) -> list[WatchedColumn]:
+    """The watched outputs, with titles that no input has."""
+    titles = [f"answer {one['name']}".strip() for one in references]
+    return [
+        WatchedColumn(reference, f"{title} of the model" if title in input_names else title, place)
+        for place, (reference, title) in enumerate(zip(references, titles))
+        if is_watched(reference)
+    ]
+
+
+def _spelling(value: Any) -> Optional[str]:
+    """One text for `1`, `1.0` and true."""
+    text = category_of(value)
+    return text and {"True": "1", "False": "0"}.get(text, text.removesuffix(".0"))
+
+
+def _number(value: Any) -> Optional[float]:
+    try:
+        return number_of(float(value))
+    except (TypeError, ValueError, OverflowError):
+        return None
+
+
+def _rounded(number: float, width: str) -> float:
+    """The nearest float16 (`e`) or float32 (`f`)."""
+    try:
+        return float(struct.unpack(width, struct.pack(width, number))[0])
+    except OverflowError:
+        return math.inf
+
+
+def _without_rounding(numbers: list[Optional[float]], reference: dict[str, Any]) -> list[Optional[float]]:
+    """Replaces each number that is a rounded reference value by that value. Frequent values are the edges of bins, so
+    the smallest error would move all of their rows into the next bin."""
+    known: list[float] = sorted(set(reference["sample"]))
+    if not known:
+        return numbers
+    error = max(ABSOLUTE_ROUNDING, rounding_error(reference["sample"]))
+    width = next((width for width in "ef" if all(_rounded(one, width) == one for one in known)), None)
+
+    def restored(number: float) -> float:
+        place = bisect_left(known, number)
+        nearest = min(known[max(place - 1, 0) : place + 1], key=lambda one: abs(one - number))
+        if nearest == number or width and _rounded(number, width) == nearest:
+            return nearest
+        # Large codes such as 20250101 and 20250102 are close, but not rounded.
+        are_whole = number.is_integer() and float(nearest).is_integer()
+        is_close = math.isclose(number, nearest, rel_tol=RELATIVE_ROUNDING, abs_tol=error)
+        return nearest if is_close and not are_whole else number
+
+    return [None if number is None else restored(number) for number in numbers]

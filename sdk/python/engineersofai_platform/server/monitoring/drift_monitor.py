@@ -1,0 +1,208 @@
+"""Watches whether what a model is asked, and what it answers, is still like what it was trained on.
+
+A request only leaves some of its rows here. Once a minute a thread of its own counts them, column by
+column, and tells: the run of this replica, Prometheus, and whoever reads its log.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import threading
+import time
+
+from prometheus_client import Gauge
+
+from ... import _settings
+from ..._errors import say
+from ..._models.drift_reference import MOST_COLUMNS, category_of
+from ..._models.signatures import plain
+from ..._starting import training_run
+from . import drift
+from .drift_columns import answer_columns, input_columns
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+    from prometheus_client import CollectorRegistry
+
+    from ..._runs import Run
+    from ..schema.inputs import Inputs
+
+# Fewer would look different by chance alone; they wait for the next minute's.
+LEAST_ROWS = 200
+# Rows of one look: enough for the tests of many, and to know the index to a hundredth. More would only cost
+# those who send rows by the thousand.
+MOST_ROWS = 1200
+# Somebody who has just deployed looks soon: so often until there is something to tell.
+FIRST_SECONDS = 10.0
+# Between two columns requests have the interpreter for themselves.
+PAUSE_SECONDS = 0.005
+# A look that is under way when the server stops is finished, if that takes no longer.
+CLOSE_SECONDS = 10.0
+
+
+class Sample:
+    """Rows since the last look: each one seen is as likely as any other to be among those kept.
+
+    K.-H. Li's algorithm L (ACM Transactions on Mathematical Software 20, 1994), which knows beforehand how
+    many rows it will pass over.
+    """
+
+    def __init__(self, names: list[str], most: int = MOST_ROWS, seed: int = 0) -> None:
+        # Of rows that name their values, only these are kept.
+        self._names = names
+        self._most = most
+        self._random = random.Random(seed)
+        self._lock = threading.Lock()
+        self._start()
+
+    def _start(self) -> None:
+        self._kept: list[tuple[Any, Any]] = []
+        self._seen = 0
+        self._next = 0
+        self._weight = 1.0
+
+    def add(self, rows: list[Any], answers: Any) -> None:
+        """Some of the rows of a request, or none, each with its answer."""
+        with self._lock:
+            first, self._seen = self._seen, self._seen + len(rows)
+            if self._next >= self._seen:
+                return
+            if not isinstance(answers, list):
+                answers = plain(answers)
+            if isinstance(answers, dict) and all(isinstance(values, list) for values in answers.values()):
+                # A table of predictions.
+                answers = [dict(zip(answers, row)) for row in zip(*answers.values())]
+            if not isinstance(answers, list) or len(answers) != len(rows):
+                answers = [None] * len(rows)
+            while self._next < self._seen:
+                place = self._next - first
+                pair = self._bounded(rows[place]), self._bounded(plain(answers[place]))
+                if len(self._kept) < self._most:
+                    self._kept.append(pair)
+                else:
+                    self._kept[self._random.randrange(self._most)] = pair
+                self._next += 1
+                if len(self._kept) == self._most:
+                    self._pass_over()
+
+    def _pass_over(self) -> None:
+        self._weight *= math.exp(math.log(1 - self._random.random()) / self._most)
+        self._next += int(math.log(1 - self._random.random()) / math.log1p(-self._weight))
+
+    def _bounded(self, row: Any) -> Any:
+        """A row without what nobody looks at: a caller may send texts as long as a request."""
+        if isinstance(row, list):
+            return [value if type(value) is float else _short(value) for value in row[:MOST_COLUMNS]]
+        if isinstance(row, dict):
+            return {
+                name: row[name] if type(row[name]) is float else _short(row[name])
+                for name in self._names
+                if name in row
+            }
+        return _short(row)
+
+    def take(self, least: int = LEAST_ROWS) -> list[tuple[Any, Any]]:
+        """All that is kept, to begin anew; nothing while it is less than `least`."""
+        with self._lock:
+            if len(self._kept) < least:
+                return []
+            kept = self._kept
+            self._start()
+            return kept
+
+
+def _short(value: Any) -> Any:
+    if type(value) in (float, bool) or type(value) is int and value.bit_length() <= 256:
+        return value
+    return category_of(value)
+
+
+class Recording:
+    """The metrics of this replica's run, from which the platform raises alerts."""
+
+    def __init__(self) -> None:
+        self._run: Optional[Run] = None
+        self._lock = threading.Lock()
+
+    def log(self, metrics: dict[str, float]) -> None:
+        """Records figures, where the server is a replica."""
+        if _settings.platform_run() is None:
+            return
+        with self._lock:
+            # Opened by the first figures: a server that is only tried records nothing.
+            self._run = self._run or training_run(system_metrics_seconds=0)
+            # The time is a step that grows on when the replica is started again.
+            self._run.log_metrics(metrics, step=int(time.time()))
+
+    def close(self) -> None:
+        """Writes what has been told."""
+        if self._run is not None:
+            self._run.close()
+
+
+class Watch:
+    """Compares what is asked with a model's reference, every so many seconds."""
+
+    def __init__(
+        self,
+        reference: dict[str, Any],
+        taken: Inputs,
+        seconds: float,
+        registry: CollectorRegistry,
+        recording: Recording,
+    ) -> None:
+        self._inputs = input_columns(reference["inputs"], taken)
+        self._answers = answer_columns(reference["answers"], {one["name"] for one in reference["inputs"]})
+        self._seconds = seconds
+        self._sample = Sample(list({key for column in self._inputs + self._answers for key in column.keys}))
+        self._recording = recording
+        self._ended = threading.Event()
+        self._gauge = Gauge(
+            "platform_server_drift_psi",
+            "Population stability index of a column against the model's reference; above 0.25 it has drifted.",
+            ["column"],
+            registry=registry,
+        )
+        self.see = self._sample.add
+        self._thread = threading.Thread(target=self._loop, name="drift", daemon=True)
+        self._thread.start()
+
+    def _loop(self) -> None:
+        seconds = min(FIRST_SECONDS, self._seconds)
+        while not self._ended.wait(seconds):
+            try:
+                pairs = self._sample.take()
+                if pairs:
+                    self._tell(pairs)
+                    seconds = self._seconds
+            except Exception as error:  # the model answers on, whatever is wrong with its reference
+                say(f"drift monitoring stopped: {type(error).__name__}: {error}")
+                return
+
+    def _tell(self, pairs: list[tuple[Any, Any]]) -> None:
+        metrics: dict[str, float] = {}
+        moved = 0
+        rows, answers = map(list, zip(*pairs))
+        for column in self._inputs + self._answers:
+            name, is_answer = column.title, column in self._answers
+            if is_answer and all(isinstance(one, dict) and column.keys[0] not in one for one in answers):
+                say(f"{name} is not monitored for drift: the predictions have no such field", once=("field", name))
+                continue
+            found = drift.compare(column.reference, column.values(answers if is_answer else rows))
+            metrics[f"drift/psi/{name}"] = found.index
+            metrics[f"drift/{found.test}/{name}"] = found.figure
+            self._gauge.labels(name).set(found.index)
+            if found.index > drift.MOVED:
+                moved += 1
+                say(f"column {name} has drifted: {found.words} (PSI {found.index:.2f})", once=("drift", name))
+            self._ended.wait(PAUSE_SECONDS)
+        metrics["drift/moved"] = moved
+        self._recording.log(metrics)
+
+    def close(self) -> None:
+        """Finishes the look that is under way."""
+        self._ended.set()
+        self._thread.join(CLOSE_SECONDS)

@@ -1,0 +1,145 @@
+"""Measures a served classifier by the true labels that its users send, days or weeks after the prediction.
+
+They send the rows again with the labels, so that no request has to be stored until its label is known.
+"""
+
+from __future__ import annotations
+
+import collections
+import difflib
+import re
+import threading
+
+from prometheus_client import Gauge
+
+from ..schema.inputs import Refused
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Optional
+
+    from prometheus_client import CollectorRegistry
+
+    from .drift_monitor import Recording
+
+# The accuracy is that of the latest rows: enough to know it to two points, and few enough to follow a change.
+MOST_ROWS = 1000
+# Distinct predictions that are remembered, for a model that does not list its classes.
+MAX_CLASSES = 10_000
+
+
+def split(body: Any) -> tuple[Any, list[Any]]:
+    """A request without its labels, and those."""
+    if not isinstance(body, dict) or not isinstance(body.get("labels"), list):
+        raise Refused('the request has no labels; expected {"rows": [...], "labels": [...]}, a label for each row')
+    return {key: value for key, value in body.items() if key != "labels"}, body["labels"]
+
+
+def known_classes(classes: Any, new_classes: list[str]) -> Optional[list[Any]]:
+    """The model's classes and those that the caller declares; None if the model does not list its own."""
+    return [*classes, *new_classes] if isinstance(classes, list) and classes else None
+
+
+def check(labels: list[Any], rows: int, classes: Optional[list[Any]]) -> None:
+    """Refuses labels that would count as wrong answers only because of how they are written."""
+    if len(labels) != rows:
+        raise Refused(f"the request has {rows} rows and {len(labels)} labels; expected a label for each row")
+    odd = [label for label in labels if _class_of(label) is None]
+    if odd:
+        raise Refused(f"{odd[0]!r} is not a valid label; expected a string, an integer or a boolean")
+    known = _names(classes or [])
+    unknown = [name for name in _resolved(labels, known) if name not in known]
+    if known and unknown:
+        raise _unknown_labels(unknown, len(labels), known)
+
+
+def _unknown_labels(unknown: list[str], rows: int, known: set[str]) -> Refused:
+    spellings = {_folded(name): name for name in sorted(known)}
+    close = difflib.get_close_matches(_folded(unknown[0][:100]), spellings, 1)
+    hint = f" (did you mean {spellings[close[0]]!r}?)" if close else ""
+    amount = "no label is" if len(unknown) == rows else f"the label in {len(unknown)} of {rows} rows is not"
+    return Refused(
+        f"{amount} a class of the model: {_listed(unknown)}{hint}; its classes are {_listed(sorted(known))}. Nothing "
+        "was counted. Correct the labels, or declare a class that the model never learned with --new-class "
+        "(?new_class=)"
+    )
+
+
+def _listed(names: list[str]) -> str:
+    distinct = list(dict.fromkeys(names))
+    return ", ".join(repr(name[:100]) for name in distinct[:20]) + (", ..." if len(distinct) > 20 else "")
+
+
+def _folded(name: str) -> str:
+    return name.strip().casefold()
+
+
+def _names(classes: list[Any]) -> set[str]:
+    return {name for name in map(_class_of, classes) if name is not None}
+
+
+def _resolved(labels: list[Any], known: set[str]) -> list[str]:
+    """The class of each label. Files have numbers and booleans as text, such as `1.0` and `TRUE`."""
+
+    def resolve(name: str) -> str:
+        number = {"true": "1", "false": "0"}.get(name.lower()) or re.sub(r"^(-?\d+)\.0+$", r"\1", name)
+        return number if name not in known and number in known else name
+
+    return [resolve(_class_of(label) or "") for label in labels]
+
+
+def _class_of(value: Any) -> Optional[str]:
+    """One text for `1`, `1.0`, `true` and `"1"`; None for what is no class."""
+    if isinstance(value, dict):
+        # As classifiers of Transformers answer.
+        return _class_of(value.get("label"))
+    if isinstance(value, int) or isinstance(value, float) and value.is_integer():
+        return str(int(value))
+    return value if isinstance(value, str) else None
+
+
+class Accuracy:
+    """Which of the latest labelled rows were answered correctly."""
+
+    def __init__(self, recording: Recording, registry: CollectorRegistry) -> None:
+        self._recording = recording
+        self._correct: collections.deque[bool] = collections.deque(maxlen=MOST_ROWS)
+        self._predicted: set[str] = set()
+        self._lock = threading.Lock()
+        words = "Accuracy on the latest labelled rows."
+        self._gauge = Gauge("platform_server_live_accuracy", words, registry=registry)
+        self._gauge.set(float("nan"))
+
+    def add(self, answers: Any, labels: list[Any], declared: Optional[list[Any]] = None) -> dict[str, Any]:
+        """Counts a request. Returns its accuracy, and that of the latest rows.
+
+        A label that is not a `declared` class and was never predicted may be misspelled. It is rejected if it differs
+        from a class only in case or spaces, and otherwise counted with a warning.
+        """
+        classes = [_class_of(answer) for answer in answers] if isinstance(answers, list) else []
+        if len(classes) != len(labels) or None in classes:
+            raise Refused("the model does not predict one class per row, so it has no accuracy")
+        with self._lock:
+            known = self._predicted | _names([*classes, *(declared or [])])
+            if len(known) <= MAX_CLASSES:
+                self._predicted |= _names(classes)
+            true = _resolved(labels, known)
+            unknown = [name for name in true if name not in known]
+            spellings = set(map(_folded, known))
+            misspelled = [name for name in unknown if _folded(name) in spellings or not name.strip()]
+            if misspelled:
+                raise _unknown_labels(misspelled, len(labels), known)
+            correct = [found == label for found, label in zip(classes, true)]
+            self._correct.extend(correct)
+            rows = len(self._correct)
+            live = sum(self._correct) / rows
+            self._gauge.set(live)
+            self._recording.log({"live/accuracy": live, "live/rows": rows})
+        result: dict[str, Any] = {"rows": len(correct), "accuracy": sum(correct) / len(correct)}
+        result.update(live_rows=rows, live_accuracy=live)
+        if unknown:
+            result["warnings"] = [
+                f"the model has not predicted {_listed(unknown)} for any labelled row, so {len(unknown)} of "
+                f"{len(labels)} rows count as wrong; check the spelling"
+            ]
+        return result

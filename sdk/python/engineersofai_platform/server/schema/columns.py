@@ -1,0 +1,426 @@
+"""The values of a column or an array: which ones a model takes, and how they are given to it.
+
+Nothing is rounded, wrapped or guessed: what could be read in two ways is refused with what is allowed.
+"""
+
+from __future__ import annotations
+
+import datetime
+import re
+from decimal import Decimal, InvalidOperation
+
+from ...tables.formats import Format
+from . import dates
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any, Optional
+
+# What JSON has no number for, as answers of the server write it.
+ENDLESS = {"inf": float("inf"), "-inf": float("-inf")}
+
+
+class Refused(Exception):
+    """The request cannot be answered: what was wrong and what is allowed."""
+
+
+class _Unfit(Exception):
+    """This value is none of the column's: what is allowed."""
+
+
+class _Unreadable(_Unfit):
+    """It is of the right kind, and still cannot be read: the value itself is told."""
+
+
+def kind_of(value: Any) -> str:
+    """What a JSON value is, in JSON's words."""
+    if value is None:
+        return "null"
+    kinds = {bool: "a boolean", str: "text", list: "a list", dict: "an object"}
+    return kinds.get(type(value), "a number")
+
+
+def _is_number(value: Any) -> bool:
+    return isinstance(value, (int, float)) and not isinstance(value, bool)
+
+
+def _told(value: Any, unfit: _Unfit) -> str:
+    """What was given, and what is allowed."""
+    shown = kind_of(value)
+    if _is_number(value):
+        shown = str(value)
+    elif isinstance(unfit, _Unreadable) and isinstance(value, str):
+        shown = repr(value[:40])
+    return f"{shown}; it must be {unfit}"
+
+
+def _text(value: Any) -> Any:
+    if not isinstance(value, str):
+        raise _Unfit("text")
+    return value
+
+
+def _number(value: Any) -> Any:
+    if _is_number(value):
+        return value
+    if value in ("inf", "-inf"):
+        return ENDLESS[value]
+    raise _Unfit("a number")
+
+
+def _number_or_boolean(value: Any) -> Any:
+    return float(value) if isinstance(value, bool) else _number(value)
+
+
+def _boolean(value: Any) -> Any:
+    if not isinstance(value, bool):
+        raise _Unfit("true or false")
+    return value
+
+
+def _whole(dtype: str, takes_fractions: bool = False) -> Callable[[Any], Any]:
+    low, high = bounds(dtype)
+
+    def read(value: Any) -> Any:
+        if not _is_number(value):
+            raise _Unfit("a number")
+        if takes_fractions and isinstance(value, float) and not value.is_integer():
+            return value
+        if value - value != 0 or int(value) != value or not low <= value <= high:
+            raise _Unfit(f"an integer from {low} to {high}")
+        return int(value)
+
+    return read
+
+
+def bounds(dtype: str) -> tuple[int, int]:
+    """The smallest and the largest number of a type such as int8."""
+    found = re.search(r"(\d+)", dtype)
+    bits = int(found[1]) if found else 64
+    return (0, 2**bits - 1) if dtype.lower().startswith("u") else (-(2 ** (bits - 1)), 2 ** (bits - 1) - 1)
+
+
+def _moment(has_zone: bool) -> Callable[[Any], Any]:
+    def read(value: Any) -> Any:
+        found = dates.iso(value, has_zone)
+        if found is None:
+            raise _Unreadable(dates.ALLOWED_TIME if has_zone else dates.ALLOWED)
+        return found
+
+    return read
+
+
+def _duration(value: Any) -> Any:
+    found = dates.duration(value)
+    if found is None:
+        raise _Unreadable(dates.ALLOWED_DURATION)
+    return found
+
+
+def _decimal(value: Any) -> Any:
+    try:
+        if _is_number(value) or isinstance(value, str):
+            return Decimal(str(value))
+    except InvalidOperation:
+        pass
+    raise _Unfit("a number")
+
+
+def _python_time(value: Any) -> Any:
+    return datetime.datetime.fromisoformat(_moment(False)(value)[:26])
+
+
+def _anything(value: Any) -> Any:
+    return value
+
+
+def _category(categories: list[Any]) -> Callable[[Any], Any]:
+    known = {(isinstance(one, bool), one) for one in categories if not isinstance(one, (list, dict))}
+
+    def read(value: Any) -> Any:
+        if isinstance(value, (list, dict)) or (isinstance(value, bool), value) not in known:
+            shown = ", ".join(map(str, categories[:20])) + (", ..." if len(categories) > 20 else "")
+            raise _Unreadable(f"one of {shown}")
+        return value
+
+    return read
+
+
+_OBJECTS: dict[str, Callable[[Any], Any]] = {
+    "text": _text,
+    "numbers": _number,
+    "booleans": _boolean,
+    "dates": lambda value: _python_time(value).date(),
+    "times": _python_time,
+    "decimals": _decimal,
+}
+
+
+def _family(dtype: str) -> str:
+    """What values of a type of NumPy, pandas or Arrow are."""
+    name = dtype.lower()
+    if name.startswith("sparse["):
+        name = name[7:]
+    if name.startswith(("datetime64", "timestamp", "date32", "date64")):
+        return "date"
+    if name.startswith(("timedelta64", "duration")):
+        return "duration"
+    if name.startswith(("int", "uint")) and not name.startswith("interval"):
+        return "whole"
+    if name.startswith(("float", "bfloat", "double", "halffloat", "decimal")):
+        return "number"
+    if name.startswith("bool"):
+        return "boolean"
+    if name.startswith(("str", "<u", "large_string")):
+        return "text"
+    return "period" if name.startswith("period") else "object"
+
+
+def _takes_missing(dtype: str) -> bool:
+    """NumPy's whole numbers and booleans have no value for what is missing; pandas' own, with a capital, have."""
+    return not dtype.startswith(("int", "uint", "bool")) or dtype == "boolean" or "pyarrow" in dtype
+
+
+class Column:
+    """One column of a table."""
+
+    def __init__(self, described: dict[str, Any], takes_fractions: bool = False) -> None:
+        self.name: str = described["name"]
+        # Tables made of arrays have numbers for names.
+        self.label = described.get("label", self.name)
+        self.dtype: str = described["dtype"]
+        # The model was trained with it and does not look at it.
+        self.is_optional: bool = described.get("optional", False)
+        # The model kept its name with underscores for spaces, and callers have it as it was.
+        self.may_have_spaces: bool = described.get("may_have_spaces", False)
+        self.categories: Optional[list[Any]] = described.get("categories")
+        self._is_ordered: bool = described.get("ordered", False)
+        # How the training file wrote this column, if the platform's CSV reader read it.
+        self.format = Format.from_json(described["format"]) if isinstance(described.get("format"), dict) else None
+        self.family = _family(self.dtype)
+        self.holds: str = described.get("holds", "anything")
+        self.missing = None if described.get("missing") == "None" else float("nan")
+        # The model computes with floats, whatever its example happened to hold.
+        self._takes_fractions = takes_fractions and self.family == "whole"
+        self._takes_missing = self.categories is not None or self._takes_fractions or _takes_missing(self.dtype)
+        # An earlier release did not record what Python objects are missing: None stays None.
+        if self.family == "object" and "holds" not in described:
+            self.missing = None
+        self._has_zone = "," in self.dtype or "tz=" in self.dtype
+        readers: dict[str, Callable[[Any], Any]] = {
+            "date": _moment(self._has_zone),
+            "duration": _duration,
+            "number": _number_or_boolean if described.get("booleans") else _number,
+            "boolean": _boolean,
+            "text": _text,
+            "period": _text,
+            "object": _OBJECTS.get(self.holds, _anything),
+        }
+        if self.categories is not None:
+            self._read = _category(self.categories)
+        else:
+            is_whole = self.family == "whole"
+            self._read = _whole(self.dtype, self._takes_fractions) if is_whole else readers[self.family]
+
+    def read(self, value: Any, row: int) -> Any:
+        """The value as the model is given it."""
+        # pandas marks a missing value of any type as NaN, and Python's json module sends it as such.
+        if value != value and self._takes_missing:
+            value = None
+        if self.format is not None:
+            try:
+                value = self.format.parse_json(value)
+            except ValueError as error:
+                raise Refused(f"row {row}: {self.name} is {_told(value, _Unreadable(error))}") from None
+        try:
+            if value is None and self._takes_missing:
+                return None
+            return self._read(value)
+        except _Unfit as unfit:
+            raise Refused(f"row {row}: {self.name} is {_told(value, unfit)}") from None
+
+    def array(self, values: list[Any]) -> Any:
+        """All values of the column, of the type that the model was trained with."""
+        import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+        import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+        if self.categories is not None:
+            return pandas.Categorical(values, dtype=pandas.CategoricalDtype(self.categories, self._is_ordered))
+        if self.family == "object" and self.dtype == "object":
+            if self.holds == "anything" and all(value is None or type(value) in (int, float, bool) for value in values):
+                # Nobody knows its type: pandas gives numbers the one that they would have in a file.
+                return pandas.Series(values)
+            found = numpy.empty(len(values), dtype=object)
+            for place, value in enumerate(values):
+                found[place] = self.missing if value is None else value
+            return found
+        if self._takes_fractions and any(value is None or type(value) is float for value in values):
+            # As pandas has them, too.
+            return numpy.array(values, dtype="float64")
+        if self.family in ("whole", "number", "boolean") and re.fullmatch(r"[a-z]+\d*", self.dtype):
+            if self.dtype != "boolean":
+                return numpy.array(values, dtype="float32" if self.dtype == "bfloat16" else self.dtype)
+        if self.family == "date" and self._has_zone:
+            return self._zoned(pandas, values)
+        return pandas.Series(values, dtype=object).astype(self.dtype).array
+
+    def _zoned(self, pandas: Any, values: list[Any]) -> Any:
+        """Moments in the column's time zone; those that were written without one are in it already."""
+        zone = pandas.Series([], dtype=self.dtype).dt.tz
+        moments = [pandas.NaT if value is None else pandas.Timestamp(value) for value in values]
+        moments = [one if one is pandas.NaT or one.tzinfo else one.tz_localize(zone) for one in moments]
+        return pandas.to_datetime(pandas.Series(moments), utc=True).dt.tz_convert(zone).astype(self.dtype).array
+
+    def schema(self) -> dict[str, Any]:
+        """JSON schema of a value."""
+        if self.categories is not None:
+            return {"enum": [*self.categories, None]}
+        if self.family == "object":
+            names = {"text": "string", "numbers": "number", "booleans": "boolean", "decimals": "number"}
+            if self.holds in ("dates", "times"):
+                return {"type": "string", "format": "date-time" if self.holds == "times" else "date"}
+            return {"type": names[self.holds]} if self.holds in names else {}
+        return schema_of(self.dtype)
+
+
+def schema_of(dtype: str) -> dict[str, Any]:
+    """JSON schema of a value of a type."""
+    family = _family(dtype)
+    if family == "date":
+        return {"type": "string", "format": "date-time"}
+    names = {"whole": "integer", "number": "number", "boolean": "boolean"}
+    return {"type": names.get(family, "string")}
+
+
+def lines(rows: list[Any], columns: list[Column]) -> list[list[Any]]:
+    """The values of each row in the order of the columns, checked."""
+    return [_line(number, row, columns) for number, row in enumerate(rows, 1)]
+
+
+def _line(number: int, row: Any, columns: list[Column]) -> list[Any]:
+    if isinstance(row, dict):
+        values = by_name(row, columns, f"row {number}")
+    elif not isinstance(row, list):
+        raise Refused(f"row {number} is {kind_of(row)}; give an object or a list with {_names(columns)}")
+    elif len(row) != len(columns):
+        raise Refused(f"row {number} has {len(row)} values; the columns are {_names(columns)}")
+    else:
+        values = row
+    return [
+        None if column.is_optional and value is None else column.read(value, number)
+        for value, column in zip(values, columns)
+    ]
+
+
+def by_name(row: dict[str, Any], columns: list[Column], place: str) -> list[Any]:
+    """The values of a record in the order of the columns. Rejects missing and unknown names."""
+    known = {column.name for column in columns}
+    if not known.issuperset(row) and any(column.may_have_spaces for column in columns):
+        row = {name if name in known else re.sub(r"\s", "_", name): value for name, value in row.items()}
+    missing = [column.name for column in columns if column.name not in row and not column.is_optional]
+    unknown = [str(name) for name in row if name not in known]
+    if missing or unknown:
+        wrong = [f"lacks {', '.join(missing)}"] if missing else []
+        wrong += [f"has {', '.join(unknown)}"] if unknown else []
+        raise Refused(f"{place} {' and '.join(wrong)}; the columns are {_names(columns)}")
+    return [row.get(column.name) for column in columns]
+
+
+def _names(columns: list[Column]) -> str:
+    return ", ".join(column.name for column in columns)
+
+
+def table(rows: list[list[Any]], columns: list[Column]) -> Any:
+    """A DataFrame of checked rows; an array where pandas is not installed."""
+    try:
+        import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
+    except ImportError:
+        return _array(rows)
+    made = {}
+    for column, values in zip(columns, zip(*rows)):
+        try:
+            made[column.label] = column.array(list(values))
+        except (TypeError, ValueError, OverflowError) as error:
+            raise Refused(f"column {column.name!r} cannot be converted to {column.dtype}: {error}") from error
+    return pandas.DataFrame(made, copy=False)
+
+
+_SCALARS: dict[str, Callable[[Any], Any]] = {
+    "str": _text,
+    "int": _whole("int64"),
+    "float": lambda value: float("nan") if value is None else float(_number(value)),
+    "bool": _boolean,
+}
+
+
+def scalar(value: Any, dtype: str, place: str, is_sure: bool) -> Any:
+    """A value within lists, of the Python type that the example had there."""
+    try:
+        return _SCALARS.get(dtype, _anything)(value)
+    except _Unfit as unfit:
+        if not is_sure:
+            return value
+        raise Refused(f"{place} holds {_told(value, unfit)}") from None
+
+
+def _array(rows: list[Any], dtype: Any = None) -> Any:
+    import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
+
+    try:
+        return numpy.asarray(rows, dtype=dtype)
+    except (TypeError, ValueError, OverflowError) as error:
+        raise Refused(f"the rows cannot be converted to an array: {error}") from error
+
+
+def tensor(rows: list[Any], described: dict[str, Any], takes_fractions: bool = False) -> Any:
+    """Rows as an array of the type and the shape that the model takes."""
+    dtype = described["dtype"]
+    family = _family(dtype)
+    is_number = family in ("whole", "number", "boolean")
+    # Of a list that has some text, NumPy makes text of all.
+    array = _array(rows, None if is_number else object)
+    wanted, given = described["shape"][1:], list(array.shape[1:])
+    if len(wanted) != len(given) or any(size not in (-1, found) for size, found in zip(wanted, given)):
+        raise Refused(f"each row has the shape {given}; the model takes {wanted}")
+    if takes_fractions and family == "whole" and array.dtype.kind in "fO":
+        # The model computes with floats, whatever its example happened to hold.
+        dtype, family = "float64", "number"
+    if array.dtype.kind == "b" and described.get("booleans"):
+        array = array.astype(dtype)
+    return _numbers(array, dtype, family) if is_number else _objects(array, dtype, family, described.get("holds", ""))
+
+
+def _numbers(array: Any, dtype: str, family: str) -> Any:
+    if array.dtype.kind == "O" and family == "number":
+        # Null, where a value is missing.
+        if all(value is None or _is_number(value) for value in array.ravel()):
+            array = array.astype("float64")
+    kind = array.dtype.kind
+    if family == "boolean":
+        fits = kind == "b"
+    elif family == "whole":
+        low, high = bounds(dtype)
+        is_number = kind in "iuf" and array.size > 0
+        fits = is_number and bool((array == array.round()).all() and low <= array.min() and array.max() <= high)
+    else:
+        fits = kind in "iuf"
+        dtype = "float32" if dtype.startswith("bfloat") else dtype
+    if not fits and array.size:
+        raise Refused(f"the rows contain values that are not {dtype}, the model's input type")
+    return array.astype(dtype)
+
+
+def _objects(array: Any, dtype: str, family: str, holds: str) -> Any:
+    """Text, dates and other things, each value read by itself."""
+    read = {"date": _moment(False), "duration": _duration, "text": _text}.get(family) or _OBJECTS.get(holds, _anything)
+    flat = array.reshape(-1)
+    for place, value in enumerate(flat):
+        try:
+            flat[place] = None if value is None else read(value)
+        except _Unfit as unfit:
+            raise Refused(f"the rows hold {_told(value, unfit)}") from None
+    if family in ("date", "duration"):
+        return flat.astype(dtype).reshape(array.shape)
+    # Text of any length: the longest of the example is no limit.
+    return array.astype("str") if dtype.startswith("<U") else array

@@ -1,0 +1,166 @@
+"""Differential tests on seeded tables of every column type: `load_model` against the URL, and drift on training rows."""
+
+import datetime
+import json
+import random
+from decimal import Decimal
+
+import numpy
+import pandas
+import pytest
+from prometheus_client import CollectorRegistry
+from scipy import sparse
+from serving import registered
+from sklearn.linear_model import LinearRegression
+from test_frameworks import KINDS, serve  # noqa: F401
+
+from engineersofai_platform import model
+from engineersofai_platform._models import drift_reference
+from engineersofai_platform._models.signatures import plain
+from engineersofai_platform.server import loading
+from engineersofai_platform.server.monitoring import drift, drift_monitor
+from engineersofai_platform.server.monitoring.drift_columns import WatchedColumn
+from engineersofai_platform.server.schema import inputs
+
+SHOPS = [f"shop {number}" for number in range(200)]
+
+
+def random_table(seed, rows):
+    rng = random.Random(seed)
+    few = [round(rng.uniform(-3, 3), 2) for _ in range(rng.randint(1, 6))]
+    days = [datetime.date(2025, 1, day) for day in rng.sample(range(1, 29), 3)]
+    kinds = {
+        "half": (few, "float16"),
+        "single": ([*few, None], "float32"),
+        "thirds": ([one / 3 for one in few], "float64"),
+        "dense": ([48.137 + rng.random() / 1e4 for _ in range(500)], "float64"),
+        "code": ([20250101, 20250102, 20250103], "int64"),
+        "nullable": ([1, 2, None], "Int64"),
+        "flag": ([True, False], "bool"),
+        "text": (["a", "None", "1.0", None], "object"),
+        "shop": (SHOPS, "object"),
+        "size": (["s", "m", "l"], pandas.CategoricalDtype(["s", "m", "l"], ordered=True)),
+        "day": (days, "object"),
+        "time": ([*days, None], "datetime64[ns]"),
+        "zoned": ([f"{day} 12:00" for day in days], "datetime64[ns, Europe/Berlin]"),
+        "wait": (["1 days", "90min"], "timedelta64[ns]"),
+        "price": ([Decimal("1.50"), Decimal("20.00")], "object"),
+    }
+    names = rng.sample(list(kinds), len(kinds))
+    return pandas.DataFrame(
+        {name: pandas.Series(rng.choices(kinds[name][0], k=rows), dtype=kinds[name][1]) for name in names}
+    )
+
+
+@model
+class Echo:
+    """Predicts what it was given, with the types."""
+
+    def predict(self, table):
+        return [repr((row, list(table.dtypes))) for row in table.itertuples(index=False)]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_load_model_and_the_url_give_the_model_the_same_table(serve, seed):  # noqa: F811
+    table = random_table(seed, 20)
+    url = serve(Echo(), example=table)
+    shuffled = table.sample(frac=1, axis=1, random_state=seed).sample(frac=1, random_state=seed)
+    rows = plain(shuffled.to_dict("records"))
+    wanted, loaded = url.ask(rows)[1]["predictions"], url.loaded()
+    recoded = shuffled.assign(size=shuffled["size"].astype(str).astype("category"), target=1)
+    for given in (shuffled, recoded, shuffled.astype(object), pandas.DataFrame(rows), shuffled.to_dict("records")):
+        assert loaded.predict(given) == wanted
+    assert loaded.predict(shuffled[table.columns].to_numpy()) == wanted
+    assert loaded.predict(shuffled[:0]) == []
+    with pytest.raises(ValueError, match="row 1: size is 'xl'"):
+        loaded.predict(shuffled.assign(size="xl"))
+
+
+def test_load_model_takes_sparse_matrices_and_the_url_rejects_ambiguous_requests(serve):  # noqa: F811
+    regressor, rows, wanted = KINDS["sklearn_regressor_of_an_array"][1]()
+    url = serve(regressor, example=numpy.array([[1, 2]]))
+    for given in (sparse.coo_matrix(rows), pandas.DataFrame(rows), {"inputs": rows}):
+        assert url.loaded().predict(given) == pytest.approx(wanted)
+    for body, message in [
+        ({"inputs": rows, "params": {"threshold": 0.3}}, "params are not supported"),
+        ({"dataframe_split": {"columns": ["a", "a"], "data": rows}}, "several columns are named 'a'"),
+        ({"inputs": {"b": [1], "a": [2]}}, "without column names"),
+    ]:
+        status, response = url.ask(body)
+        assert status == 400 and message in response["error"]
+
+
+@pytest.mark.parametrize(
+    ("name", "row"), [("own_class_of_one_record", {"question": "why"}), ("sklearn_search_of_a_text_pipeline", "bad")]
+)
+def test_one_row_gets_one_prediction(serve, name, row):  # noqa: F811
+    trained, _, _, *options = KINDS[name][1]()
+    url = serve(trained, **(options[0] if options else {}))
+    assert [url.loaded().predict(row)] == url.ask({"inputs": row})[1]["predictions"]
+
+
+def psi_by_column(served, body):
+    registry = CollectorRegistry()
+    watcher = drift_monitor.Watch(served.reference, served.taken, 60, registry, drift_monitor.Recording())
+    watcher.close()
+    rows = inputs.rows_of(body, served.taken)
+    watcher.see(rows, served.answer([served.taken.read(rows)])["predictions"])
+    watcher._tell(watcher._sample.take())
+    return {one.labels["column"]: one.value for metric in registry.collect() for one in metric.samples}
+
+
+@model
+class Doubled:
+    """Predicts a table."""
+
+    def predict(self, table):
+        return table[["thirds", "single"]] * 2
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_training_rows_do_not_drift_in_any_notation(tmp_path, seed):
+    table = random_table(seed, 400)
+    options = {"example": table, "reference": table.iloc[:, ::-1], "reference_answers": Doubled().predict(table)}
+    served = loading.load(str(registered(tmp_path, Doubled(), **options)))
+    typed = table.assign(**{name: table[name].astype(float).round(2) for name in ("half", "single", "price", "code")})
+    for body in (
+        plain(table.to_dict("records")),
+        json.loads(table.to_json(orient="split", date_format="iso")),
+        json.loads(typed.to_json(orient="values", date_format="iso")),
+    ):
+        found = psi_by_column(served, body)
+        assert found == pytest.approx(dict.fromkeys([*table, "answer thirds", "answer single"], 0), abs=0.01)
+    shifted = table.assign(single=table["single"] + 7, code=table["code"] + 1, shop=SHOPS[seed])
+    found = psi_by_column(served, plain(shifted.to_dict("records")))
+    assert {name for name in found if found[name] > drift.MOVED} == {"single", "code", "shop", "answer single"}
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("form", ["table", "array", "reordered with target"])
+def test_the_reference_is_matched_to_an_inferred_signature(tmp_path, form):
+    table = random_table(1, 300)[["half", "flag", "thirds"]].astype({"half": "float32"})
+    reference = {"table": table, "array": table.to_numpy("float32")}.get(form, table.assign(y=1).iloc[:, ::-1])
+    regressor = LinearRegression().fit(table, table["thirds"] + table["flag"])
+    served = loading.load(str(registered(tmp_path, regressor, reference=reference)))
+    for body in (table.to_json(orient="records"), table.astype(float).to_json(orient="values")):
+        found = psi_by_column(served, json.loads(body))
+        assert len(found) >= 3 and max(found.values()) < 0.01, found
+
+
+@pytest.mark.parametrize("skew", [0, 1])
+def test_rare_categories_are_watched_without_being_stored(skew):
+    rng, weights = random.Random(skew), [rank**-skew for rank in range(1, 201)]
+    reference = drift_reference.column("shop", rng.choices(SHOPS, weights, k=5000))
+    assert "shop 150" not in json.dumps(reference)
+
+    def compare(rows):
+        return drift.compare(reference, WatchedColumn(reference, "shop", 0).values(rows))
+
+    assert max(compare(rng.choices(SHOPS, weights, k=400)).index for _ in range(50)) < drift.MOVED
+    assert min(compare([shop] * 200).index for shop in SHOPS) > drift.MOVED
+    assert compare([shop.upper() for shop in SHOPS]).index > drift.MOVED
+
+
+def test_new_dates_are_not_drift():
+    days = plain(pandas.Series(pandas.date_range("2025-01-01", periods=200)))
+    assert not drift_reference.is_watched(drift_reference.column("day", days * 10))

@@ -1,0 +1,219 @@
+"""Values of requests are read as what was meant, or refused with what is allowed: never as something else."""
+
+from __future__ import annotations
+
+import datetime
+import json
+from decimal import Decimal
+
+import lightgbm
+import numpy
+import pandas
+import pytest
+
+from engineersofai_platform._models import introspection, signatures
+from engineersofai_platform.server.schema import dates, inputs
+
+
+def read(example, *values):
+    """Values of one column, as a model with this example of it is given them."""
+    described = signatures.describe(pandas.DataFrame({"value": example}))
+    return inputs.arrange([{"value": value} for value in values], described)["value"]
+
+
+MAY = pandas.Timestamp("2009-05-01")
+
+
+@pytest.mark.parametrize(
+    "written",
+    [
+        "2009-05-01",
+        "2009-05-01T00:00:00.000Z",
+        "2009-05-01 00:00",
+        "2009/5/1",
+        "2009-05-01T00:00:00+00:00",
+        1241136000000,
+    ],
+)
+def test_every_way_of_writing_a_date_is_that_date(written):
+    column = read(pandas.to_datetime(["2001-02-03"]), written, None)
+    assert list(column) == [MAY, pandas.NaT] and column.dtype.kind == "M"
+
+
+@pytest.mark.parametrize(
+    "written",
+    ["01/02/2009", "13/02/2009", "01.02.2009", "May 1", "", "2009-13-01", "2009-02-30", "2009-05-01T00:00:00+02:00"]
+    + [1241136000, 1241136000000000, 20090501, 0, True, ["2009-05-01"]],
+)
+def test_what_could_be_two_dates_is_refused(written):
+    with pytest.raises(inputs.Refused, match="row 1: value is .*; it must be a date such as 2009-05-01"):
+        read(pandas.to_datetime(["2001-02-03"]), written)
+
+
+def test_moments_are_in_the_time_zone_of_their_column():
+    berlin = pandas.to_datetime(["2001-02-03"]).tz_localize("Europe/Berlin")
+    noon = pandas.Timestamp("2009-05-01 12:00", tz="Europe/Berlin")
+    column = read(berlin, "2009-05-01T12:00:00", "2009-05-01T10:00:00Z", "2009-05-01 12:00:00+02:00", 1241172000000)
+    assert list(column) == [noon] * 4 and column.dtype == berlin.dtype
+
+
+def test_whole_numbers_of_an_example_are_no_rule_for_a_model_that_computes_with_floats():
+    described = signatures.describe(pandas.DataFrame({"age": [25], "rooms": [3]}))
+    taken = inputs.Inputs(described, takes_fractions=True)
+    table = taken.build([taken.read([{"age": 25.5, "rooms": 3}]), taken.read([{"age": None, "rooms": 4.0}])])
+    assert table["age"].isna().tolist() == [False, True] and table["age"][0] == 25.5
+    assert table["rooms"].tolist() == [3, 4] and table["rooms"].dtype == "int64"
+    for given, told in [(25.5, "25.5; it must be an integer"), (None, "null; it must be a number")]:
+        with pytest.raises(inputs.Refused, match=told):
+            inputs.Inputs(described).read([{"age": given, "rooms": 3}])
+
+
+@pytest.mark.parametrize("written", ["1 days 02:30:00", "P1DT2H30M0S", "P1DT2H30M", "P-1DT2H30M0S", "PT90M"])
+def test_a_duration_is_read_as_pandas_reads_it(written):
+    column = read(pandas.to_timedelta(["1 days"]), written)
+    assert list(column) == [pandas.Timedelta(written)] and column.dtype.kind == "m"
+
+
+@pytest.mark.parametrize("written", ["P", "PT", "P1M", "P1Y", "P1DT", "1 month", "", 5])
+def test_a_duration_of_no_certain_length_is_refused(written):
+    with pytest.raises(inputs.Refused, match="row 1: value is .*; it must be a duration such as 1 days 02:30:00"):
+        read(pandas.to_timedelta(["1 days"]), written)
+
+
+def test_what_pandas_writes_as_json_comes_back():
+    table = pandas.DataFrame(
+        {
+            "when": pandas.to_datetime(["2009-05-01 10:11:12.345", None]),
+            "born": pandas.to_datetime(["1950-01-02", "2001-02-03"]),
+            "took": pandas.to_timedelta(["1 days 02:03:04", "0 days"]),
+            "month": pandas.PeriodIndex(["2020-01", "2021-02"], freq="M"),
+        }
+    )
+    described = signatures.describe(table)
+    rows = inputs.rows_of(inputs.example_body(json.loads(json.dumps(signatures.sample(table)))))
+    pandas.testing.assert_frame_equal(inputs.arrange(rows, described), table)
+    given = json.loads(table[["when", "born"]].to_json(orient="records"))
+    back = inputs.arrange(given, signatures.describe(table[["when", "born"]]))
+    assert list(back["when"])[0] == table["when"][0] and list(back["born"]) == list(table["born"])
+
+
+@pytest.mark.parametrize("dtype", ["object", "string", "category"])
+def test_nan_is_a_missing_text(dtype):
+    described = signatures.describe(pandas.DataFrame({"city": pandas.Series(["ulm"], dtype=dtype)}))
+    assert inputs.arrange([{"city": float("nan")}], described)["city"].isna().all()
+
+
+@pytest.mark.parametrize("value", [7, 7.5, True, ["a"], {"a": 1}])
+def test_text_is_text(value):
+    for example in (["ulm", None], pandas.array(["ulm"], dtype="string")):
+        with pytest.raises(inputs.Refused, match="it must be text"):
+            read(example, value)
+    for example in (numpy.array(["ulm"]), numpy.array(["ulm"], dtype=object), ["ulm"], [["ulm"]]):
+        rows = [[value]] if example == [["ulm"]] else [value]
+        with pytest.raises(inputs.Refused):
+            inputs.arrange(rows, signatures.describe(example))
+
+
+def test_objects_are_what_the_example_held():
+    assert list(read([Decimal("1.5")], 2, "2.25")) == [Decimal("2"), Decimal("2.25")]
+    assert list(read([datetime.date(2001, 2, 3)], "2009-05-01")) == [datetime.date(2009, 5, 1)]
+    assert list(read([True, None], False, None)) == [False, None]
+    # What is missing is what was missing in the example: pandas reads NaN from files.
+    assert read(numpy.array(["ulm", numpy.nan], dtype=object), "ulm", None)[1] is not None
+    assert list(read([[1], "mixed"], [1, 2], "text", {"a": 1})) == [[1, 2], "text", {"a": 1}]
+
+
+def test_null_is_what_is_missing_in_an_array():
+    floats = {"kind": "tensor", "dtype": "float32", "shape": [-1, 2]}
+    array = inputs.arrange([[1, None], [2.5, 3]], floats)
+    assert array.dtype == "float32" and numpy.isnan(array[0, 1]) and array[1].tolist() == [2.5, 3.0]
+    listed = inputs.arrange([[1, None]], signatures.describe([[1.0, 2.0]]))
+    assert listed[0][0] == 1.0 and listed[0][1] != listed[0][1]
+    for rows in ([[1, None]], [[1, "2"]], [[]], [[1], [1, 2]]):
+        with pytest.raises(inputs.Refused):
+            inputs.arrange(rows, {"kind": "tensor", "dtype": "int64", "shape": [-1, 2]})
+
+
+def test_values_of_a_mixed_array_stay_what_they_are():
+    described = signatures.describe(numpy.array([["red", 3.5]], dtype=object))
+    assert inputs.arrange([["blue", 4.5]], described).tolist() == [["blue", 4.5]]
+
+
+def test_a_table_made_of_an_array_keeps_the_numbers_that_name_its_columns():
+    table = pandas.DataFrame(numpy.ones((2, 2)))
+    assert list(inputs.arrange([[1, 2]], signatures.describe(table)).columns) == [0, 1]
+
+
+def test_rows_come_in_every_form_that_clients_write():
+    table, rows = pandas.DataFrame({"age": [25, 70], "town": ["ulm", "bern"]}), [[25, "ulm"], [70, "bern"]]
+    split, records = (json.loads(table.to_json(orient=form)) for form in ("split", "records"))
+    for body in (
+        *(records, {"rows": records}, {"instances": records}, {"dataframe_records": records}),
+        *(split, {"dataframe_split": split}, {"columns": {"age": [25, 70], "town": ["ulm", "bern"]}}),
+    ):
+        assert [list(row.values()) for row in inputs.rows_of(body)] == rows
+    with pytest.raises(inputs.Refused, match="one value per column"):
+        inputs.rows_of({"columns": ["age", "town"], "data": [[25]]})
+
+
+def test_a_list_of_different_things_is_described_by_what_they_share():
+    assert signatures.describe([[1, 2.5], [3, 4]])["items"]["items"] == {"kind": "scalar", "dtype": "float"}
+    assert signatures.describe([[25, "ulm"]])["items"] == {"kind": "list", "items": None, "alike": False}
+    assert inputs.arrange([[25, "bern"]], signatures.describe([[25, "ulm"]])) == [[25, "bern"]]
+    # Earlier releases described the first item alone: nothing is refused by that.
+    old = {"kind": "list", "items": {"kind": "list", "items": {"kind": "scalar", "dtype": "int"}}}
+    assert inputs.arrange([[25, "bern"]], old) == [[25, "bern"]]
+
+
+class Fitted:
+    """Knows the names of its columns alone, as many preparations do."""
+
+    feature_names_in_ = numpy.array(["age", "town", "when"])
+
+    def predict(self, table):
+        return [len(str(town)) for town in table["town"]] + 0 * (table["when"].dt.year + table["age"])
+
+
+def test_columns_of_which_nothing_is_known_are_found_by_trying(capsys):
+    Fitted.__module__ = "sklearn.fitted"
+    signature, rows = introspection.signature_of(Fitted(), "churn")
+    assert [(one["name"], one["dtype"]) for one in signature["inputs"]["columns"]] == [
+        ("age", "float64"),
+        # It takes whatever stands there.
+        ("town", "object"),
+        ("when", "datetime64[ns]"),
+    ]
+    taken = inputs.arrange([[25, "ulm", "2009-05-01"], [25, 7, "2009-05-01"]], signature["inputs"])
+    assert list(Fitted().predict(taken)) == [3, 1]
+    Fitted.predict = lambda self, table: 1 / 0
+    assert introspection.signature_of(Fitted(), "churn") == (None, None)
+    assert "has no known input signature (ZeroDivisionError: " in capsys.readouterr().err
+
+
+def test_categories_that_nobody_can_place_are_not_guessed():
+    size = pandas.Categorical([1, 2, 3] * 20, ordered=True)
+    table = pandas.DataFrame({"size": size, "town": pandas.Categorical(["ulm", "bern"] * 30)})
+    model = lightgbm.LGBMRegressor(n_estimators=2, min_child_samples=2, verbose=-1).fit(table, list(range(60)))
+    assert list(introspection.proposals(model)) == []
+
+
+def test_numbers_without_one_in_json_are_null_or_text():
+    for given, wanted in [
+        (numpy.array([[1.5, numpy.nan], [numpy.inf, 2]], dtype="float32"), [[1.5, None], ["inf", 2.0]]),
+        (pandas.array([1, None], dtype="Int64"), [1, None]),
+        (numpy.array([1.5, 2.0]), [1.5, 2.0]),
+        (numpy.float32(1.5), 1.5),
+    ]:
+        assert signatures.plain(given) == wanted
+
+
+def test_answers_that_come_one_by_one_are_a_list():
+    assert signatures.plain(2 * n for n in (1, 2)) == [2, 4] and signatures.plain(range(2)) == [0, 1]
+    assert signatures.describe(n for n in (1, 2)) == signatures.describe([1, 2])
+
+
+def test_dates_of_answers_are_text():
+    days = numpy.array(["2009-05-01", "NaT"], dtype="datetime64[ns]")
+    assert signatures.plain(days) == ["2009-05-01T00:00:00.000000000", None]
+    assert signatures.plain(pandas.Series(days)) == ["2009-05-01 00:00:00", None]
+    assert dates.iso(signatures.plain(days)[0], False).startswith("2009-05-01T00:00:00")

@@ -1,0 +1,46 @@
+"""True labels, by which a served classifier measures its live accuracy."""
+
+import pytest
+from prometheus_client import CollectorRegistry
+from test_frameworks import KINDS, serve  # noqa: F401
+
+from engineersofai_platform.server.monitoring import labels
+from engineersofai_platform.server.monitoring.drift_monitor import Recording
+from engineersofai_platform.server.schema.inputs import Refused
+
+
+def test_the_live_accuracy_is_that_of_the_latest_rows_however_classes_are_written():
+    accuracy = labels.Accuracy(Recording(), CollectorRegistry())
+    assert accuracy.add([1, 1, 0, {"label": "yes"}], ["1", True, 1.0, "yes"])["accuracy"] == 0.75
+    measured = accuracy.add([0] * labels.MOST_ROWS, [1] * labels.MOST_ROWS)
+    assert (measured["live_rows"], measured["live_accuracy"]) == (labels.MOST_ROWS, 0.0)
+    with pytest.raises(Refused, match="no accuracy"):
+        accuracy.add([0.37], [0])
+
+
+@pytest.mark.parametrize(
+    ("given", "words"),
+    [([1], "2 rows and 1 labels"), ([1, None], "None is not a valid label"), (["yes", "no"], "no label is")],
+)
+def test_labels_that_cannot_be_compared_are_refused(given, words):
+    with pytest.raises(Refused, match=words):
+        labels.check(given, 2, [0, 1])
+
+
+@pytest.mark.parametrize("label", ["Stays", "stays ", "stasy"])
+def test_one_misspelled_label_rejects_the_request(serve, label):  # noqa: F811
+    model, rows, _ = KINDS["sklearn_classifier"][1]()
+    url, body = serve(model), {"rows": rows, "labels": [label, "leaves"]}
+    status, response = url.ask(body, "/labels")
+    assert status == 400 and f"{label!r} (did you mean 'stays'?)" in response["error"]
+    _, response = url.ask(body, "/labels?new_class=" + label.replace(" ", "+"))
+    assert (response["live_rows"], response["live_accuracy"]) == (2, 0.5)
+
+
+def test_without_declared_classes_labels_are_compared_with_the_predictions():
+    accuracy = labels.Accuracy(Recording(), CollectorRegistry())
+    assert accuracy.add([1, False], ["1.0", "FALSE"])["accuracy"] == 1
+    with pytest.raises(Refused, match="did you mean 'spam'"):
+        accuracy.add(["spam"], ["SPAM"])
+    measured = accuracy.add(["spam"], ["spma"])
+    assert measured["live_rows"] == 3 and "'spma'" in measured["warnings"][0]

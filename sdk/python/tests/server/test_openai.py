@@ -1,0 +1,316 @@
+"""The routes of OpenAI's clients: a model writes and embeds by them as it does in Python."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import struct
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy
+import pytest
+from serving import PATIENCE_SECONDS
+from test_frameworks import KINDS, Url, serve  # noqa: F401
+
+from engineersofai_platform.server.answering import Answering
+from engineersofai_platform.server.api import openai
+from engineersofai_platform.server.backends import generation
+from engineersofai_platform.server.backends.detokenizer import Text
+from engineersofai_platform.server.backends.truncation import TokenLimit
+from engineersofai_platform.server.model import Model
+
+TEXTS = {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}
+
+
+class Letters:
+    """A tokenizer whose tokens are letters, or halves of one."""
+
+    chat_template = "messages"
+    pad_token_id = eos_token_id = 0
+
+    def __call__(self, text, **_):
+        return {"input_ids": list(text.encode())}
+
+    def decode(self, tokens, **_):
+        return bytes(token for token in tokens if token).decode("utf-8", "replace")
+
+    def apply_chat_template(self, messages, **_):
+        return "".join(f"{message['role']}: {message['content']}\n" for message in messages)
+
+
+class Says(generation.Language):
+    """Writes always the same, as a network would: one token after the other, until something ends it."""
+
+    def __init__(self, text):
+        self._model = type("Network", (), {"config": type("Config", (), {"max_position_embeddings": 64})})
+        self._tokenizer, self._says = Letters(), [*text.encode(), 0]
+        self._config = type("Config", (), {"eos_token_id": 0})
+        self.writes_together = True
+        # How many texts were written at once, each time, and what holds that up.
+        self.calls, self.begun, self.goes = [], threading.Event(), threading.Event()
+        self.goes.set()
+
+    def try_together(self):
+        pass
+
+    def _generate(self, prompts, most_tokens, options, streamer, is_done):
+        self.calls.append(len(prompts))
+        self.is_done = is_done
+        self.begun.set()
+        self.goes.wait()
+        if [ord("!")] in prompts:
+            raise ValueError("the model takes no '!'")
+        streamer.put(numpy.array(prompts, dtype=object))
+        # Each goes on behind what it has said already.
+        said = [max(n for n in range(len(self._says)) if not n or one[-n:] == self._says[:n]) for one in prompts]
+        for step in range(most_tokens):
+            streamer.put(numpy.array([self._says[min(n + step, len(self._says) - 1)] for n in said]))
+            if all(is_done()):
+                break
+        streamer.end()
+
+
+@pytest.fixture
+def url(monkeypatch):
+    """A model that embeds, and writes."""
+    monkeypatch.setenv("MODEL_NAME", "churn")
+
+    def embed(texts):
+        return numpy.array([[len(text), 0.5] for text in texts])
+
+    answering = Answering(embed, proposals=[(TEXTS, ["a"])], embed=embed, language=Says("schöne neue Welt"))
+    answering.token_limit = TokenLimit(Letters(), 64)
+    made = Url(None, Model({}, answering, None))
+    yield made
+    made.close()
+
+
+def test_embeddings_are_what_the_model_gives(url):
+    status, told = url.ask({"model": "churn", "input": ["abc", "a"]}, "/v1/embeddings")
+    assert status == 200, told
+    assert [one["embedding"] for one in told["data"]] == [[3.0, 0.5], [1.0, 0.5]]
+    assert told["usage"] == {"prompt_tokens": 4, "total_tokens": 4}
+    _, told = url.ask({"input": "abc", "encoding_format": "base64"}, "/v1/embeddings")
+    assert struct.unpack("<2f", base64.b64decode(told["data"][0]["embedding"])) == (3.0, 0.5)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("name", ["sentence_embeddings", "transformers_classes", "transformers_names_in_texts"])
+def test_truncation_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
+    monkeypatch.setattr("engineersofai_platform._errors._said", set())
+    model, _, _, *options = KINDS[name][1]()
+    url = serve(model, **(options[0] if options else {}))
+    fits, long = "good " * 62, "good " * 62 + "bad"
+    message = "text 2 has 65 tokens, but the model's maximum context length is 64 tokens"
+    assert "warnings" not in url.ask([fits])[1]
+    assert message in url.ask([fits, long])[1]["warnings"][0]
+    url.loaded().predict([fits, long])
+    assert message in capsys.readouterr().err
+    if name == "transformers_classes":
+        assert "did you mean 'likes'" in url.ask({"rows": ["a"], "labels": ["lieks"]}, "/labels")[1]["error"]
+    if name == "sentence_embeddings":
+        status, response = url.ask({"input": [fits, long]}, "/v1/embeddings")
+        assert status == 400 and message in response["error"]["message"]
+        _, response = url.ask({"input": [fits, long], "truncate_prompt_tokens": -1}, "/v1/embeddings")
+        assert response["usage"]["total_tokens"] == 128
+        assert response["data"][0]["embedding"] == pytest.approx(response["data"][1]["embedding"], abs=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("body", "text", "reason", "tokens"),
+    [
+        ({"prompt": "o", "max_tokens": 40}, "schöne neue Welt", "stop", 18),
+        ({"prompt": "o", "max_tokens": 5}, "schö", "length", 5),
+        ({"prompt": "o", "max_tokens": 40, "stop": "ne W"}, "schöne neue Welt", "stop", 18),
+        ({"prompt": "o", "max_tokens": 40, "stop": ["Welt", "neu"]}, "schöne ", "stop", 11),
+    ],
+)
+def test_a_completion_ends_where_it_should_also_piece_by_piece(url, body, text, reason, tokens):
+    status, told = url.ask(body, "/v1/completions")
+    assert status == 200, told
+    (choice,) = told["choices"]
+    assert (choice["text"], choice["finish_reason"]) == (text, reason)
+    assert told["usage"]["completion_tokens"] == tokens
+    events = streamed(url, "/v1/completions", body)
+    assert "".join(event["choices"][0]["text"] for event in events) == text
+    assert events[-1]["choices"][0]["finish_reason"] == reason
+    assert not any("\ufffd" in event["choices"][0]["text"] for event in events)
+
+
+def streamed(url, path, body):
+    connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
+    connection.request("POST", path, json.dumps({**body, "stream": True}))
+    answer = connection.getresponse()
+    assert answer.headers["content-type"].startswith("text/event-stream")
+    *events, end, _ = answer.read().decode().split("\n\n")
+    assert end == "data: [DONE]"
+    return [json.loads(event.partition("data: ")[2]) for event in events]
+
+
+def test_a_chat_has_roles(url):
+    messages = [{"role": "user", "content": [{"type": "text", "text": "hello"}]}]
+    _, told = url.ask({"messages": messages}, "/v1/chat/completions")
+    assert told["choices"][0]["message"] == {"role": "assistant", "content": "schöne neue Welt"}
+    assert told["usage"]["prompt_tokens"] == len("user: hello\n")
+    first, *others = streamed(url, "/v1/chat/completions", {"messages": messages})
+    assert first["choices"][0]["delta"]["role"] == "assistant"
+    assert "".join(one["choices"][0]["delta"].get("content", "") for one in others) == "schöne neue Welt"
+
+
+def test_a_model_is_found_by_its_name_and_a_stream_is_never_silent(url, monkeypatch):
+    assert url.ask(b"", "/v1/models/churn", "GET")[1]["id"] == "churn"
+    assert url.ask(b"", "/v1/models/gpt", "GET")[0] == 404
+    monkeypatch.setattr(openai, "SILENCE_SECONDS", 0.01)
+    says = url.serving.model.answering.language
+    says.goes.clear()
+    connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
+    connection.request("POST", "/v1/completions", json.dumps({"prompt": "o", "stream": True}))
+    answer = connection.getresponse()
+    # Before the model has said a word.
+    assert answer.readline() == b": still writing\n"
+    says.goes.set()
+    assert answer.read().endswith(b"data: [DONE]\n\n")
+
+
+def test_nothing_is_written_on_for_somebody_who_has_gone(url):
+    says = url.serving.model.answering.language
+    says.goes.clear()
+    connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
+    connection.request("POST", "/v1/completions", json.dumps({"prompt": "o", "max_tokens": 60}))
+    says.begun.wait()
+    assert says.is_done() == [False]
+    connection.close()
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while says.is_done() == [False] and time.monotonic() < deadline:
+        time.sleep(0.001)
+    assert says.is_done() == [True]
+    says.goes.set()
+
+
+def asked_while_one_is_written(url, monkeypatch, bodies):
+    """The answers, and the limits of the requests in the order in which they were answered."""
+    says, calls, order = url.serving.model.answering.language, url.serving.calls, []
+    monkeypatch.setattr(generation, "WRITING_PER_READING", 0)
+    hand_back = calls._hand_back
+    monkeypatch.setattr(calls, "_hand_back", lambda one: (order.append(one[0].part[0].most_tokens), hand_back(one)))
+    says.goes.clear()
+    with ThreadPoolExecutor(len(bodies)) as callers:
+        answers = [callers.submit(url.ask, bodies[0], "/v1/completions")]
+        says.begun.wait()
+        for place, body in enumerate(bodies[1:], 1):
+            answers.append(callers.submit(url.ask, body, "/v1/completions"))
+            while len(calls._waiting) < place:
+                time.sleep(0.001)
+        says.goes.set()
+        return [answer.result()[1] for answer in answers], order
+
+
+def test_texts_join_one_that_is_under_way_and_each_is_answered_when_it_ends(url, monkeypatch):
+    # The last but one has other settings, and the last may not pass it.
+    bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
+    bodies += [{"prompt": "o", "max_tokens": 7, "temperature": 0}, {"prompt": "o", "max_tokens": 2}]
+    answers, order = asked_while_one_is_written(url, monkeypatch, bodies)
+    told = [answer["choices"][0] for answer in answers]
+    assert [one["text"] for one in told] == ["schöne neue Welt", "schö", "sch", "schöne", "sc"]
+    assert [one["finish_reason"] for one in told] == ["stop", "length", "length", "length", "length"]
+    assert order == [3, 5, 18, 7, 2]
+    assert url.serving.model.answering.language.calls == [1, 3, 1, 1]
+
+
+def test_a_text_that_the_model_does_not_take_fails_alone(url, monkeypatch):
+    bodies = [{"prompt": "o", "max_tokens": 18}, {"prompt": "!", "max_tokens": 5}]
+    (begun, refused), _ = asked_while_one_is_written(url, monkeypatch, bodies)
+    assert begun["choices"][0]["text"] == "schöne neue Welt"
+    assert "takes no '!'" in json.dumps(refused)
+
+
+def test_nothing_joins_a_call_whose_settings_count_from_its_beginning(url, monkeypatch):
+    says = url.serving.model.answering.language
+    says._config.min_new_tokens = 2
+    bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
+    _, order = asked_while_one_is_written(url, monkeypatch, bodies)
+    assert (order, says.calls) == ([18, 3, 5], [1, 2])
+
+
+@pytest.mark.parametrize(
+    ("lengths", "limits", "fits"),
+    [
+        ([10, 10, 10, 10], [6, 6, 6, 6], True),
+        ([10, 10, 10, 10, 10], [6, 6, 6, 6, 6], False),
+        # Each is as long as the longest prompt with the longest answer.
+        ([28, 2], [2, 4], True),
+        ([28, 2], [2, 5], False),
+    ],
+)
+def test_texts_written_at_once_need_no_more_memory_than_one(lengths, limits, fits):
+    first, *others = (
+        Text([1] * length, limit, [], lambda text: None, threading.Event()) for length, limit in zip(lengths, limits)
+    )
+    says = Says("a")
+    assert says.can_join([first], others) == fits
+    # Where words that were there already are avoided, none may be added to a prompt.
+    says._config.repetition_penalty = 1.1
+    assert says.can_join([first], others) == (fits and len(set(lengths)) == 1)
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "status", "words"),
+    [
+        ("/v1/embeddings", {"input": 7}, 400, "input must be text or a list of texts"),
+        ("/v1/embeddings", {"input": "a", "dimensions": 5}, 400, "dimensions is not supported here"),
+        ("/v1/completions", {"prompt": "a", "logprobs": 5}, 400, "logprobs is not supported here"),
+        ("/v1/completions", {"prompt": "a" * 64}, 400, "the prompt has 64 tokens; the model takes fewer than 64"),
+        ("/v1/completions", {"prompt": "a", "temperature": -1}, 400, "it must be a number from 0 to 2"),
+        ("/v1/completions", {"prompt": "a", "model": "gpt"}, 404, "'gpt' is not served here; churn is"),
+        ("/v1/chat/completions", {"messages": [{"role": "user"}]}, 400, "each message needs a role, and text"),
+        ("/v1/chat/completions", {"messages": [], "tools": [{}]}, 400, "tools is not supported here"),
+    ],
+)
+def test_what_it_cannot_do_is_refused(url, path, body, status, words):
+    given, told = url.ask(body, path)
+    assert given == status and words in told["error"]["message"], told
+
+
+@pytest.mark.system
+def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
+    import transformers
+
+    pipeline, (prompt, *_), wanted = KINDS["transformers_generator"][1]()
+    url = serve(pipeline)
+    if transformers.__version__.startswith("4.41."):
+        # This release omits the prompt's special tokens, which 4.46, 5 and the server add. Its public option is no
+        # use: it is also passed to `generate`, which rejects it.
+        pipeline._preprocess_params["add_special_tokens"] = True
+        wanted = [pipeline(prompt)]
+    assert url.serving.model.most_rows_together > 1
+    status, told = url.ask({"prompt": prompt, "max_tokens": 4, "temperature": 0}, "/v1/completions")
+    assert status == 200, told
+    # The pipeline forgets the space between the two, from its fifth release on.
+    written = prompt + told["choices"][0]["text"]
+    assert written.replace(" ", "") == wanted[0][0]["generated_text"].replace(" ", "")
+
+
+@pytest.mark.system
+def test_a_network_writes_the_same_when_another_text_joins(serve, monkeypatch):  # noqa: F811
+    pipeline, (prompt, *_), _ = KINDS["transformers_generator"][1]()
+    network = serve(pipeline).serving.model.answering.language
+    monkeypatch.setattr(generation, "WRITING_PER_READING", 0)
+
+    def texts():
+        prompts = (network.tokens_of(prompt), network.tokens_of(prompt)[:1])
+        return [Text(one, 4, [], lambda piece: None, threading.Event()) for one in prompts]
+
+    alone, (first, late) = texts(), texts()
+    for text in alone:
+        network.write([text], generation.GREEDY, lambda going: [], lambda: None)
+    steps = []
+
+    def more(going):
+        return [late] if going == [first] and len(first.tokens) == 2 else []
+
+    network.write([first], generation.GREEDY, more, lambda: steps.append((len(first.tokens), len(late.tokens))))
+    assert (3, 1) in steps
+    assert [first.written.text, late.written.text] == [text.written.text for text in alone]
