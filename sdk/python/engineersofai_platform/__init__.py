@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from .pipelines.declaring import pipeline, step
     from .pipelines.results import Result, StepFailed
 else:
+    # Pickled models and step results refer to these modules by name, so they must not be renamed.
     _WHERE = {
         "_autolog": ("autolog",),
         "_checkpoints": ("Checkpoint",),

@@ -6,6 +6,7 @@ never raises and never waits; methods called once (artifacts, models) raise clea
 
 from __future__ import annotations
 
+import atexit
 import os
 import sys
 import threading
@@ -30,6 +31,11 @@ if TYPE_CHECKING:
 
 # A traceback is kept from its end, where the cause is.
 TRACEBACK_CHARACTERS = 64 * 1024
+
+lock = threading.RLock()
+open_runs: list[Run] = []
+_engine: Optional[Engine] = None
+_end_watched = False
 
 
 class Run:
@@ -391,7 +397,6 @@ class Run:
     # Life and end.
 
     def _open(self, tags: Mapping[str, Any], swept: Mapping[str, Any], params: Optional[Mapping[str, Any]]) -> None:
-        from . import _starting
         from ._tracking import provenance
 
         self._recorder.record_now(
@@ -400,7 +405,7 @@ class Run:
             tags=_clean_tags(tags),
             parent=self.parent,
             started_us=_now_ns() // 1000,
-            context=_starting.context(),
+            context=provenance.context(),
             provenance=None if self.parent else provenance.collect(),
         )
         for given in (swept, params):
@@ -435,7 +440,7 @@ class Run:
         """Ends the run as `finished` or `failed`, and waits a bounded time for delivery."""
         if status not in ("finished", "failed"):
             raise PlatformError(f"{status!r} is not a status; expected finished and failed")
-        with _process.lock:
+        with lock:
             if self._closed or self._is_lent:
                 return
             if self._artifacts_waiting:
@@ -443,8 +448,8 @@ class Run:
             for relative, file in self._artifacts_waiting:
                 say(f"artifact {relative!r} is lost: {file} could not be copied to {self._engine.spool}")
             self._closed = True
-            if self in _process.open_runs:
-                _process.open_runs.remove(self)
+            if self in open_runs:
+                open_runs.remove(self)
         recorder, engine = self._recorder, self._engine
         if self._tick in engine.samplers:
             engine.samplers.remove(self._tick)
@@ -456,7 +461,7 @@ class Run:
         engine.remove(recorder)
         engine.deliver(recorder)
         # While another run of this process is open, delivery goes on behind its back.
-        if not _process.open_runs:
+        if not open_runs:
             engine.wait_for_delivery(_settings.drain_seconds())
 
     def __enter__(self) -> Run:
@@ -480,8 +485,77 @@ class Run:
 
 def current_run() -> Optional[Run]:
     """The run that was opened last and is still open; None without one."""
-    with _process.lock:
-        return _process.open_runs[-1] if _process.open_runs else None
+    with lock:
+        return open_runs[-1] if open_runs else None
+
+
+def enclosing_run() -> Optional[str]:
+    """The run that a nested one belongs to: the last of this thread, else of any."""
+    here = threading.get_ident()
+    for run in reversed(open_runs):
+        if run._thread == here:
+            return run.id
+    return open_runs[-1].id if open_runs else None
+
+
+def surrounding_block() -> Optional[str]:
+    """The run in whose `with` block this thread is."""
+    here = threading.get_ident()
+    return next((run.id for run in reversed(open_runs) if run._block == here), None)
+
+
+def engine_of_this_process() -> Engine:
+    """Started with the first run."""
+    global _engine
+    if _engine is None:
+        from ._tracking.engine import Engine
+
+        _engine = Engine()
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=_after_fork)
+        _watch_the_end()
+    return _engine
+
+
+def _watch_the_end() -> None:
+    """Closes what is open when this process ends."""
+    global _end_watched
+    if not _end_watched:
+        atexit.register(_at_end)
+        _end_watched = True
+    processes = sys.modules.get("multiprocessing.process")
+    if processes is not None and processes.parent_process() is not None:
+        # A child of multiprocessing ends without atexit, but runs these.
+        from multiprocessing.util import Finalize
+
+        Finalize(None, _at_end, exitpriority=100)
+
+
+def _after_fork() -> None:
+    global lock
+    lock = threading.RLock()
+    if _engine is not None:
+        _engine.after_fork()
+        wake = _engine.wake
+
+        def first_record() -> None:
+            _watch_the_end()
+            wake()
+
+        for run in open_runs:
+            run._after_fork()
+            run._recorder.wake_with(first_record)
+
+
+def _at_end() -> None:
+    """Closes what the script left open, as failed when it ended by an error nobody caught."""
+    for run in reversed(list(open_runs)):
+        error = getattr(sys, "last_value", None)
+        # An interactive shell keeps the last error of any cell: that says nothing about the run.
+        if error is None or error is run._last_error or "IPython" in sys.modules or _process.is_a_good_end(error):
+            run.close()
+        else:
+            run.close("failed", _process.traceback_of(error))
 
 
 def model(kind: T) -> T:

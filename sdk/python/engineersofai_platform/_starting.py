@@ -7,11 +7,10 @@ import os
 import sys
 import threading
 
-from . import _process, _settings
+from . import _runs, _settings
 from ._errors import PlatformError, say
 from ._runs import Run
 from ._sweeps import sweep_parameters
-from ._version import __version__
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -73,8 +72,8 @@ def training_run(
         lent.set_tags(tags or {})
         lent.log_params(params or {})
         return lent
-    with _process.lock:
-        engine = _process.engine_of_this_process()
+    with _runs.lock:
+        engine = _runs.engine_of_this_process()
         inside = _settings.platform_run()
         if inside is not None:
             _settings.check_run(inside)
@@ -93,13 +92,13 @@ def training_run(
             identity = inside
         elif inside is not None:
             identity = f"{inside.split('.')[0]}.{os.urandom(4).hex()}"
-            parent = _process.enclosing_run() or inside
+            parent = _runs.enclosing_run() or inside
         else:
             identity = _settings.new_local_run()
             if nested is None:
-                parent = _process.surrounding_block()
+                parent = _runs.surrounding_block()
             elif nested:
-                parent = _process.enclosing_run()
+                parent = _runs.enclosing_run()
         own = identity == inside
         started = Run(
             engine,
@@ -107,7 +106,7 @@ def training_run(
             str(name or (os.environ.get("PLATFORM_RUN_NAME") if own else None) or script_name()),
             parent,
             # One run of a process samples it; the others would only repeat the same numbers.
-            0.0 if _process.open_runs else _settings.system_metrics_seconds(system_metrics_seconds),
+            0.0 if _runs.open_runs else _settings.system_metrics_seconds(system_metrics_seconds),
         )
         if resume is not None:
             continue_steps(started)
@@ -116,7 +115,7 @@ def training_run(
 
             for key, step in _checkpoints.next_steps().items():
                 started._recorder.set_step(key, step)
-        _process.open_runs.append(started)
+        _runs.open_runs.append(started)
     tags = {**(_settings.platform_tags() if inside is not None else {}), **(tags or {})}
     if parent in _private:
         tags = {_VISIBILITY: "private", **tags}
@@ -158,18 +157,3 @@ def script_name() -> str:
     if not argument or argument in ("-c", "-m") or "ipykernel" in argument:
         return "notebook" if "ipykernel" in sys.modules else "interactive"
     return os.path.splitext(os.path.basename(argument))[0] or "script"
-
-
-def context() -> dict[str, str]:
-    """Where the run was started, for whoever looks at it later."""
-    known = {
-        "script": sys.argv[0] if sys.argv else "",
-        "python": ".".join(str(part) for part in sys.version_info[:3]),
-        "sdk": __version__,
-        "host": os.uname().nodename if hasattr(os, "uname") else os.environ.get("COMPUTERNAME", ""),
-        "process": str(os.getpid()),
-    }
-    for key in ("PLATFORM_ATTEMPT", "PLATFORM_MEMBER"):
-        if os.environ.get(key):
-            known[key[9:].lower()] = os.environ[key]
-    return known

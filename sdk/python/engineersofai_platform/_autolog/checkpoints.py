@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Optional
 
-from .. import _process, _settings
+from .. import _runs, _settings
 from .._distributed import ranks, stopping
 from .._errors import say
 from .._runs import Run
@@ -32,11 +32,11 @@ _trainings = itertools.count()
 def _platform_run() -> Iterator[Run]:
     """Yields the platform's own run, because only its checkpoints are restored. Neither opens nor closes it."""
     identity = str(_settings.platform_run())
-    run = next((run for run in _process.open_runs if run.id == identity), None)
+    run = next((run for run in _runs.open_runs if run.id == identity), None)
     if run is not None:
         yield run
         return
-    run = Run(_process.engine_of_this_process(), identity, "", None, 0.0)
+    run = Run(_runs.engine_of_this_process(), identity, "", None, 0.0)
     try:
         yield run
     finally:
@@ -107,7 +107,7 @@ class _Training:
         """Returns whether a stop or a warning has reached any rank."""
         if not self.is_active() or not stopping.wanted_by_any_rank():
             return False
-        for run in list(_process.open_runs):
+        for run in list(_runs.open_runs):
             # The process may end before the next metric would call the script's `before_stop`.
             run._save_before_stop()
         return True

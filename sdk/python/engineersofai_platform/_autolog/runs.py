@@ -6,7 +6,7 @@ import threading
 import weakref
 from typing import Any, Optional
 
-from .. import _process
+from .. import _runs
 from .._errors import say
 from .._runs import Run
 from .._starting import training_run
@@ -39,8 +39,8 @@ def _history(run: Run) -> History:
 def run_for(name: str, resumable: Any, is_fold: bool) -> tuple[Run, bool]:
     """The run for a training, and whether it was opened for it. The script's run gets its first model. Later models,
     and the folds of a cross-validation, get nested runs."""
-    with _process.lock:
-        candidates = [run for run in _process.open_runs if not _history(run).opened_by_autolog]
+    with _runs.lock:
+        candidates = [run for run in _runs.open_runs if not _history(run).opened_by_autolog]
         candidates = [run for run in candidates if run._thread == threading.get_ident()] or candidates
         parent = candidates[-1] if candidates else None
         if parent is not None and not is_fold and _claim(parent, resumable):
@@ -49,8 +49,8 @@ def run_for(name: str, resumable: Any, is_fold: bool) -> tuple[Run, bool]:
         _history(run).opened_by_autolog = True
         if parent is not None:
             # `current_run()` stays the script's run, also in its callbacks.
-            _process.open_runs.remove(run)
-            _process.open_runs.insert(_process.open_runs.index(parent), run)
+            _runs.open_runs.remove(run)
+            _runs.open_runs.insert(_runs.open_runs.index(parent), run)
     return run, True
 
 

@@ -11,6 +11,7 @@ import sys
 import time
 
 from .. import _settings
+from .._version import __version__
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -109,3 +110,18 @@ def _metadata_head(distribution: str) -> str:
         with contextlib.suppress(OSError), open(path, "rb") as file:
             return file.read(_METADATA_HEAD_BYTES).decode(errors="replace")
     return ""
+
+
+def context() -> dict[str, str]:
+    """Where the run was started, for whoever looks at it later."""
+    known = {
+        "script": sys.argv[0] if sys.argv else "",
+        "python": ".".join(str(part) for part in sys.version_info[:3]),
+        "sdk": __version__,
+        "host": os.uname().nodename if hasattr(os, "uname") else os.environ.get("COMPUTERNAME", ""),
+        "process": str(os.getpid()),
+    }
+    for key in ("PLATFORM_ATTEMPT", "PLATFORM_MEMBER"):
+        if os.environ.get(key):
+            known[key[9:].lower()] = os.environ[key]
+    return known

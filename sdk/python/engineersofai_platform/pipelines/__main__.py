@@ -11,6 +11,7 @@ from .._errors import PlatformError
 from . import script, variables
 from .caching import states
 from .declaring import Pipeline
+from .parameters import command_line
 
 
 def main() -> None:
@@ -22,8 +23,8 @@ def main() -> None:
     parser.add_argument("script")
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
     given = parser.parse_args()
-    script.command_line.is_fresh = given.fresh
-    script.command_line.parameters = dict(pair.split("=", 1) for pair in given.param)
+    command_line.is_fresh = given.fresh
+    command_line.parameters = dict(pair.split("=", 1) for pair in given.param)
     if (_settings.platform_run() or "").startswith("run-"):
         # Before the script can write into the folder.
         states.manifest()
@@ -37,7 +38,7 @@ def main() -> None:
             tree.body.insert(tree.body.index(guard), ast.parse("__mark_baseline__()").body[0])
         vars(module)["__mark_baseline__"] = variables.mark_baseline
         exec(compile(tree, str(module.__file__), "exec", dont_inherit=True), vars(module))
-        if script.command_line.was_called or any(map(script.is_main_guard, tree.body)):
+        if command_line.was_called or any(map(script.is_main_guard, tree.body)):
             return
     pipelines = {name: one for name, one in vars(module).items() if isinstance(one, Pipeline)}
     own = [name for name, one in pipelines.items() if one.__module__ == "__main__"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import contextlib
 import datetime
+import inspect
 import json
 import pathlib
 import re
@@ -15,7 +16,6 @@ from .values import Decoder, Encoder, text_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    import inspect
     from collections.abc import Callable
     from typing import Any
 
@@ -96,3 +96,34 @@ def unparse(value: Any, parameter: inspect.Parameter) -> str:
         if type(parse(text_of(expression), parameter)) is type(value):
             return text_of(expression)
     return text_of({"$part": [expression, None]})
+
+
+class CommandLine:
+    """What `platform pipelines run` has said."""
+
+    def __init__(self) -> None:
+        self.is_fresh = False
+        self.parameters: dict[str, str] = {}
+        self.was_called = False
+
+    def arguments(self, pipeline: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> inspect.BoundArguments:
+        """The arguments of a call. Parameters of the command line replace those of the script."""
+
+        self.was_called = True
+        signature = inspect.signature(pipeline.function)
+        bound = signature.bind_partial(*args, **kwargs)
+        for name, text in self.parameters.items():
+            if name not in signature.parameters:
+                allowed = ", ".join(signature.parameters) or "none"
+                raise PlatformError(
+                    f"pipeline {pipeline.name} has no parameter {name!r}; its parameters are: {allowed}"
+                )
+            bound.arguments[name] = parse(text, signature.parameters[name])
+        bound.apply_defaults()
+        for name in signature.parameters:
+            if name not in bound.arguments:
+                raise PlatformError(f"pipeline {pipeline.name} needs {name!r}; give it with --param {name}=VALUE")
+        return bound
+
+
+command_line = CommandLine()

@@ -6,7 +6,7 @@ from .. import _models, _process, _settings
 from .._errors import PlatformError
 from .._registered import ModelVersion
 from .._starting import training_run
-from .declaring import Step
+from .definitions import Step
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,6 +18,8 @@ VERSION_SECONDS = 3600.0
 _SAME_AS_IN_TRAINING = ("image", "requirements_path", "memory_mib", "pool", "tags")
 
 
+# The cache key of this step covers its syntax tree, including its docstring and the imports that it uses. After an
+# edit of those, every pipeline registers its cached model again as a new version.
 def register(
     model: Any, name: str, metrics: dict[str, float], params: dict[str, Any], options: dict[str, Any]
 ) -> Optional[int]:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
     from .connection import Connection
-    from .declaring import Step
+    from .definitions import Step
 
 # Longer arguments travel as a file. The command of a run is in the replicated state.
 LONGEST_CALL = 2048

@@ -6,12 +6,9 @@ import os
 import sys
 import types
 
-from .._errors import PlatformError
-
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import ast
-    import inspect
     from collections.abc import Iterator
     from typing import Any
 
@@ -81,37 +78,3 @@ def define(module: types.ModuleType) -> None:
         pass
     finally:
         _is_defining = False
-
-
-class CommandLine:
-    """What `platform pipelines run` has said."""
-
-    def __init__(self) -> None:
-        self.is_fresh = False
-        self.parameters: dict[str, str] = {}
-        self.was_called = False
-
-    def arguments(self, pipeline: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> inspect.BoundArguments:
-        """The arguments of a call. Parameters of the command line replace those of the script."""
-        import inspect
-
-        from .parameters import parse
-
-        self.was_called = True
-        signature = inspect.signature(pipeline.function)
-        bound = signature.bind_partial(*args, **kwargs)
-        for name, text in self.parameters.items():
-            if name not in signature.parameters:
-                allowed = ", ".join(signature.parameters) or "none"
-                raise PlatformError(
-                    f"pipeline {pipeline.name} has no parameter {name!r}; its parameters are: {allowed}"
-                )
-            bound.arguments[name] = parse(text, signature.parameters[name])
-        bound.apply_defaults()
-        for name in signature.parameters:
-            if name not in bound.arguments:
-                raise PlatformError(f"pipeline {pipeline.name} needs {name!r}; give it with --param {name}=VALUE")
-        return bound
-
-
-command_line = CommandLine()

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from typing import Any, Optional
 
-    from .declaring import Step
+    from .definitions import Step
 
     # The module, the class or an empty string, and the name of a variable.
     Name = tuple[str, str, str]

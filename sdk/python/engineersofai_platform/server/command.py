@@ -136,7 +136,8 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     try:
         import uvicorn
 
-        from .api.application import Serving, application
+        from .api.application import application
+        from .api.service import Serving
     except ImportError as error:
         say(f"error: platform-server needs {error.name}; install it with: pip install 'engineersofai-platform[server]'")
         sys.exit(1)

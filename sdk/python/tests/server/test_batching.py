@@ -121,7 +121,7 @@ def test_a_model_that_is_not_known_to_answer_rows_alone_is_asked_for_each_reques
 
 
 def test_a_model_that_hangs_takes_no_more_requests_and_one_that_is_only_busy_does():
-    from engineersofai_platform.server.api.application import HANGS_FROM, Serving, Unavailable
+    from engineersofai_platform.server.api.service import HANGS_FROM, Serving, Unavailable
 
     serving = Serving(concurrency=1, largest_body_bytes=1, drift_seconds=0)
     serving.serve(model_of(lambda rows: rows, [[1.0]]))

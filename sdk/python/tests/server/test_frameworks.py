@@ -27,7 +27,8 @@ from serving import registered
 from engineersofai_platform import _loading, model
 from engineersofai_platform._models import signatures
 from engineersofai_platform.server import loading
-from engineersofai_platform.server.api.application import Serving, application
+from engineersofai_platform.server.api.application import application
+from engineersofai_platform.server.api.service import Serving
 from engineersofai_platform.server.backends import question_answering
 
 # As `serving.registered` names its model.

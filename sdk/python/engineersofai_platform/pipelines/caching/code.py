@@ -17,7 +17,7 @@ from urllib.parse import unquote
 from ..._errors import PlatformError
 from ..._models import bundling
 from .. import script
-from ..declaring import Pipeline, Step
+from ..definitions import PipelineDefinition, Step
 from ..values import Encoder, text_of
 from . import states
 from .fingerprints import digest, fingerprint, names_data
@@ -80,7 +80,7 @@ class Code:
 
 def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: set[str]) -> list[ast.stmt]:
     """The statements of a module on which a function of it depends, in their order. Adds the names that they define."""
-    pipelines = {name for name, value in vars(module).items() if isinstance(value, Pipeline)}
+    pipelines = {name for name, value in vars(module).items() if isinstance(value, PipelineDefinition)}
     steps = {name for name, value in vars(module).items() if isinstance(value, Step)}
     body: list[ast.stmt] = []
     # What defines no name is there for its effect, such as a seed. A step's process stops at the call of a pipeline.

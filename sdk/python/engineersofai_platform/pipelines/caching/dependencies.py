@@ -7,7 +7,7 @@ import re
 import sys
 
 from ..._errors import PlatformError
-from .. import declaring, script
+from .. import definitions, script
 from . import sources, states
 from .states import CONTENT, LISTING, MISSING, OUTPUT, SCRATCH, STATUS, TREE, is_within, state_of
 
@@ -117,9 +117,9 @@ def _modules(trace: Trace) -> tuple[dict[str, Any], set[str]]:
             # The step is in another module, and the script was not run.
             continue
         # Lookups are only watched on the script.
-        used = {sources.ANY_NAME, *declaring.called}
+        used = {sources.ANY_NAME, *definitions.called}
         if namespace.get("__name__") == "__main__":
-            used = declaring.called | trace.names
+            used = definitions.called | trace.names
         spelled = sources.decorators(namespace)
         found[path] = {"sha256": trace.project[path], "decorators": spelled, "used": sorted(used), "hash": ""}
         try:

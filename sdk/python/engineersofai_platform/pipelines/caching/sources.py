@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import sys
 
-from .. import declaring, script
+from .. import script
 from .fingerprints import digest
 
 TYPE_CHECKING = False
@@ -28,7 +28,7 @@ def decorators(namespace: dict[str, Any]) -> dict[str, str]:
     found = {}
     for name, value in list(namespace.items()):
         for kind in ("step", "pipeline"):
-            if value is getattr(declaring, kind):
+            if value is getattr(sys.modules[_PACKAGE], kind):
                 found[name] = kind
             elif value is sys.modules[_PACKAGE]:
                 found[f"{name}.{kind}"] = kind

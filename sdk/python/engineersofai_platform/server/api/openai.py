@@ -21,6 +21,7 @@ from ..backends.generation import GREEDY
 from ..model import PREDICTIONS
 from ..schema.inputs import Refused
 from .bodies import parsed
+from .service import Asked, NotServed, Serving
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
     from ..backends.generation import Language
     from ..backends.truncation import TokenLimit
     from ..model import Model
-    from .application import Serving
 
 # Options that change nothing here, and those that are given to the model under another name.
 _HARMLESS = {"model", "user", "metadata", "store", "stream_options", "service_tier", "parallel_tool_calls"}
@@ -52,7 +52,6 @@ def routes(serving: Serving) -> list[tuple[str, str, Callable[[Request], Awaitab
         return JSONResponse({"object": "list", "data": [named()]})
 
     async def model_of(request: Request) -> Response:
-        from .application import NotServed
 
         one = named()
         if request.path_params["name"] != one["id"]:
@@ -60,7 +59,6 @@ def routes(serving: Serving) -> list[tuple[str, str, Callable[[Request], Awaitab
         return JSONResponse(one)
 
     async def embeddings(request: Request) -> Response:
-        from .application import Asked
 
         def read(model: Model, content: Any) -> Asked:
             body = _body(model, content)
@@ -106,7 +104,6 @@ def routes(serving: Serving) -> list[tuple[str, str, Callable[[Request], Awaitab
 
 
 def _body(model: Model, content: Any) -> dict[str, Any]:
-    from .application import NotServed
 
     body = parsed(content)
     if not isinstance(body, dict):

@@ -14,20 +14,20 @@ import tempfile
 import threading
 import time
 
-from .. import _process
-from .._deployments import Deployment, not_released
-from .._errors import PlatformError, say
-from .._starting import lending, training_run
-from . import saving, variables
-from .results import LocalResult, Result, StoredResult, failure, metrics_of
-from .values import Decoder, Encoder
+from ... import _process
+from ..._deployments import Deployment, not_released
+from ..._errors import PlatformError, say
+from ..._starting import lending, training_run
+from .. import saving, variables
+from ..results import LocalResult, Result, StoredResult, failure, metrics_of
+from ..values import Decoder, Encoder
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from typing import Any
 
-    from .declaring import Call, Pipeline, Step
+    from ..definitions import Call, PipelineDefinition, Step
 
 
 @functools.cache
@@ -59,7 +59,7 @@ def _copied(step: Step, value: Any) -> Any:
 class Local:
     """The driver. Each step is a tracked run within that of the pipeline."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
+    def __init__(self, pipeline: PipelineDefinition) -> None:
         self._pipeline = pipeline
         self._in_step: set[int] = set()
 

@@ -7,22 +7,22 @@ import os
 import subprocess
 import sys
 
-from .._errors import PlatformError, say
-from .._sweeps import program
-from . import variables
-from .connection import Connection
-from .parameters import unparse
+from ..._errors import PlatformError, say
+from ..._sweeps import program
+from .. import variables
+from ..connection import Connection
+from ..parameters import unparse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import inspect
     from typing import Optional
 
-    from .declaring import Pipeline
-    from .results import Result
+    from ..definitions import PipelineDefinition
+    from ..results import Result
 
 
-def submit(pipeline: Pipeline, arguments: inspect.BoundArguments) -> Optional[Result]:
+def submit(pipeline: PipelineDefinition, arguments: inspect.BoundArguments) -> Optional[Result]:
     """Runs the pipeline on the platform. Gives a reference to what it has returned."""
     variables.check_guard(pipeline.name)
     main = sys.modules["__main__"]

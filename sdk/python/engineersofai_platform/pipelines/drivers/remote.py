@@ -5,15 +5,17 @@ from __future__ import annotations
 import collections
 import time
 
-from .. import _process
-from .._errors import PlatformError, say
-from .._starting import training_run
-from . import deployments, saving, script, variables
-from .caching import code, fingerprints, states
-from .caching.lookup import Cache, History
-from .connection import Connection, Refusal
-from .requests import Request, Requests
-from .results import Result, StepFailed, class_named, failure
+from ... import _process
+from ..._errors import PlatformError, say
+from ..._starting import training_run
+from .. import saving, variables
+from ..caching import code, fingerprints, states
+from ..caching.lookup import Cache, History
+from ..connection import Connection, Refusal
+from ..parameters import command_line
+from ..requests import Request, Requests
+from ..results import Result, StepFailed, class_named, failure
+from . import deployments
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -21,8 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any, Optional
 
-    from .._deployments import Deployment
-    from .declaring import Call, Pipeline, Step
+    from ..._deployments import Deployment
+    from ..definitions import Call, PipelineDefinition, Step
 
 # Runs of one `map` that are under way at once. The scheduler limits those that reserve something; the others would all
 # start on one node.
@@ -33,7 +35,7 @@ _RESERVED = ("gpus", "gpu_share_milli", "cpu_milli", "memory_mib")
 class Remote:
     """The driver."""
 
-    def __init__(self, pipeline: Pipeline, run: str) -> None:
+    def __init__(self, pipeline: PipelineDefinition, run: str) -> None:
         self._pipeline = pipeline
         self._run = run
         self._connection = Connection()
@@ -101,7 +103,7 @@ def _bypass(step: Step, request: Request) -> Optional[str]:
     """The reason to use no run of another pipeline, if there is one."""
     if not step.cache:
         return "cache=False"
-    if script.command_line.is_fresh:
+    if command_line.is_fresh:
         return "--fresh"
     return f"cannot read {fingerprints.shown(request.unreadable[0])}" if request.unreadable else None
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import time
 
-from .._client.transport import quoted
-from .._deployments import LOOK_SECONDS, Deployment, not_released
-from .._errors import say
-from .connection import Connection, Refusal
+from ..._client.transport import quoted
+from ..._deployments import LOOK_SECONDS, Deployment, not_released
+from ..._errors import say
+from ..connection import Connection, Refusal
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
