@@ -43,7 +43,7 @@ sys.exit(1)
 
 
 def copy_twice(source: Path, folder: Path) -> float:
-    began = time.perf_counter()
+    started = time.perf_counter()
     for name in ("saved", "restored"):
         source = shutil.copyfile(source, folder / name)
         digest = hashlib.sha256()
@@ -51,7 +51,7 @@ def copy_twice(source: Path, folder: Path) -> float:
             os.fsync(file.fileno())
             while block := file.read(1 << 20):
                 digest.update(block)
-    return time.perf_counter() - began
+    return time.perf_counter() - started
 
 
 def save_and_restore(source: Path, folder: Path) -> dict[str, float]:
@@ -100,8 +100,8 @@ def main() -> None:
             source.writelines(os.urandom(1 << 20) for _ in range(size_mib))
             source.flush()
             rounds = [one_round(Path(source.name)) for _ in range(ROUNDS)]
-        medians = {key: round(statistics.median(one[key] for one in rounds), 2) for key in rounds[0]}
-        ratios = sorted(round(one["value"], 2) for one in rounds)
+        medians = {key: round(statistics.median(item[key] for item in rounds), 2) for key in rounds[0]}
+        ratios = sorted(round(item["value"], 2) for item in rounds)
         result = {"bench": "checkpoints", "size_mib": size_mib, "unit": "times the baseline", "rounds": ratios}
         print(json.dumps({**result, **medians}), flush=True)
 

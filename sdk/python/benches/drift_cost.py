@@ -15,7 +15,7 @@ import pandas
 from sklearn.linear_model import LogisticRegression
 
 from engineersofai_platform._models import signatures
-from engineersofai_platform.server.monitoring.drift_monitor import Sample
+from engineersofai_platform.server.monitoring.drift_monitor import Reservoir
 from engineersofai_platform.server.schema import inputs
 
 NAMES = [f"column {number}" for number in range(10)]
@@ -31,7 +31,7 @@ def main() -> None:
 
     def cost(rows: int, requests: int) -> tuple[float, float]:
         """Microseconds that the watch adds to a request, and percent."""
-        body, sample = json.dumps(table(rows)), Sample(NAMES)
+        body, sample = json.dumps(table(rows)), Reservoir(NAMES)
         answering = watching = 0.0
         for _ in range(requests):
             start = time.thread_time()

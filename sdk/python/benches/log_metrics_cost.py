@@ -27,7 +27,7 @@ def main() -> None:
 
         run = platform.training_run("bench")
         loop = range(CALLS)
-        wall, processor, beside = [], [], []
+        wall, processor, ratios = [], [], []
         for _ in range(ROUNDS):
             cpu, start = time.process_time(), time.perf_counter()
             for _ in loop:
@@ -38,18 +38,18 @@ def main() -> None:
             start = time.perf_counter()
             for _ in loop:
                 json.dumps({"loss": 0.123456789})
-            beside.append(wall[-1] / ((time.perf_counter() - start) / CALLS * 1e6))
+            ratios.append(wall[-1] / ((time.perf_counter() - start) / CALLS * 1e6))
         run.close()
     wall.sort()
     processor.sort()
-    beside.sort()
+    ratios.sort()
     figure = {
         "bench": "log_metrics_cost",
         "value": round(wall[ROUNDS // 2], 3),
         "unit": "us/call",
         "aim": 2.0,
         "total_cpu": round(processor[ROUNDS // 2], 3),
-        "beside_json": round(beside[ROUNDS // 2], 3),
+        "beside_json": round(ratios[ROUNDS // 2], 3),
     }
     print(json.dumps(figure))
 

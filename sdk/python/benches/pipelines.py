@@ -25,7 +25,7 @@ from pathlib import Path
 BINARY = os.path.abspath(os.environ.get("PLATFORM_BINARY", "target/release/platform"))
 PEERS = os.environ.get("PEERS_PYTHON")
 # A `map` of steps that reserve nothing has so many under way, and so the array and Metaflow get as many.
-AT_ONCE = 16
+CONCURRENCY = 16
 
 # Each computes the squares of the numbers below `count`, after one step that says how many.
 OURS = """\
@@ -105,19 +105,19 @@ class Bench:
         }
         ours = {"ours.py": OURS, "memory.py": MEMORY, "bare.py": "print(2 * 2)\n"}
         peers = {"flow.py": METAFLOW, "two.py": METAFLOW_OF_TWO, "tasks.py": PREFECT}
-        for place, scripts in (("ours", ours), ("peers", peers)):
-            (folder / place).mkdir()
+        for location, scripts in (("ours", ours), ("peers", peers)):
+            (folder / location).mkdir()
             for name, text in scripts.items():
-                (folder / place / name).write_text(text)
+                (folder / location / name).write_text(text)
 
     def time(self, *command: str) -> tuple[float, str]:
         """Seconds that a command takes, and what it prints."""
         folder = self.folder / ("ours" if command[0] == BINARY else "peers")
-        began = time.perf_counter()
+        started = time.perf_counter()
         ended = subprocess.run(command, cwd=folder, env=self.environment, capture_output=True, text=True, check=False)
         if ended.returncode != 0:
             sys.exit(f"{' '.join(command)} failed:\n{ended.stdout[-2000:]}{ended.stderr[-2000:]}")
-        return time.perf_counter() - began, ended.stdout
+        return time.perf_counter() - started, ended.stdout
 
     def pipeline(self, script: str, count: int, how: str = "--fresh") -> tuple[float, str]:
         """The same for one of our pipelines."""
@@ -154,9 +154,9 @@ def free_port() -> int:
         return int(listener.getsockname()[1])
 
 
-def beside_an_array(bench: Bench, count: int) -> None:
+def compare_with_array(bench: Bench, count: int) -> None:
     """Prints what a pipeline adds to each step, and the memory of its own run."""
-    array = f"0-{count - 1}%{AT_ONCE}"
+    array = f"0-{count - 1}%{CONCURRENCY}"
     bare, _ = bench.time(BINARY, "run", "--gpus", "0", "--tag", "team=bench", "--array", array, "bare.py")
     mapped, printed = bench.pipeline("memory.py", count)
     figure = {"bench": "pipeline_overhead", "value": round((mapped - bare) / count * 1000, 1), "unit": "ms/step"}
@@ -172,7 +172,7 @@ def compare(tool: str, source: str, seconds_for: dict[int, list[float]]) -> None
     print(json.dumps({"bench": "pipeline_peers", "tool": tool, **figures, "lines": source.count("\n")}), flush=True)
 
 
-def beside_peers(bench: Bench) -> None:
+def compare_with_peers(bench: Bench) -> None:
     """Times each tool after a run that warms its caches: two steps three times, a hundred more once."""
 
     def measure(tool: str, source: str, run: Callable[[int], tuple[float, str]]) -> None:
@@ -183,7 +183,7 @@ def beside_peers(bench: Bench) -> None:
     measure("platform --dev", OURS, lambda count: bench.pipeline("ours.py", count, "--dev"))
     if PEERS is None:
         return
-    many = ["flow.py", "run", "--max-num-splits", "200", "--max-workers", str(AT_ONCE), "--count"]
+    many = ["flow.py", "run", "--max-num-splits", "200", "--max-workers", str(CONCURRENCY), "--count"]
     measure(
         "metaflow",
         METAFLOW,
@@ -202,8 +202,8 @@ def main() -> None:
     port = free_port()
     with tempfile.TemporaryDirectory() as folder:
         bench = Bench(Path(folder))
-        places = ["--listen", f"127.0.0.1:{port}", "--serve", f"127.0.0.1:{free_port()}"]
-        with bench.serving(port, "/healthz", BINARY, "up", "--devices", "2xA100-80G", *places):
+        indices = ["--listen", f"127.0.0.1:{port}", "--serve", f"127.0.0.1:{free_port()}"]
+        with bench.serving(port, "/healthz", BINARY, "up", "--devices", "2xA100-80G", *indices):
             while (
                 " ready "
                 not in subprocess.run(
@@ -213,8 +213,8 @@ def main() -> None:
                 time.sleep(0.2)
             bench.pipeline("ours.py", 1)
             for count in (largest // 100, largest // 10, largest):
-                beside_an_array(bench, max(count, 1))
-            beside_peers(bench)
+                compare_with_array(bench, max(count, 1))
+            compare_with_peers(bench)
 
 
 if __name__ == "__main__":

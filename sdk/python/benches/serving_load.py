@@ -28,26 +28,26 @@ HERE = pathlib.Path(__file__).parent
 sys.path[:0] = [str(HERE.parent), str(HERE.parent / "tests")]
 
 
-def ask(port: int, clients: int, rows: list[Any], answers: list[Any], seconds: float, told: Any) -> None:
+def request(port: int, clients: int, rows: list[Any], answers: list[Any], seconds: float, results: Any) -> None:
     """Asks by several connections at once, each as soon as it has its answer, until the time is over."""
     connections = [http.client.HTTPConnection("127.0.0.1", port) for _ in range(clients)]
-    sent, latencies, wrong, refused, place = {}, [], 0, 0, 0
+    sent, latencies, wrong, rejected, index = {}, [], 0, 0, 0
     ends = time.perf_counter() + seconds
     for connection in connections:
         sent[connection] = None
     while time.perf_counter() < ends:
         for connection in connections:
-            place = (place + 1) % len(rows)
-            connection.request("POST", "/predict", json.dumps([rows[place]]))
-            sent[connection] = place, time.perf_counter()
+            index = (index + 1) % len(rows)
+            connection.request("POST", "/predict", json.dumps([rows[index]]))
+            sent[connection] = index, time.perf_counter()
         for connection in connections:
-            asked, began = sent[connection]
-            answer = connection.getresponse()
-            content = json.loads(answer.read())
-            latencies.append(time.perf_counter() - began)
-            refused += answer.status != 200
-            wrong += answer.status == 200 and content["predictions"] != [answers[asked]]
-    told.put((latencies, wrong, refused))
+            requested, started = sent[connection]
+            response = connection.getresponse()
+            content = json.loads(response.read())
+            latencies.append(time.perf_counter() - started)
+            rejected += response.status != 200
+            wrong += response.status == 200 and content["predictions"] != [answers[requested]]
+    results.put((latencies, wrong, rejected))
 
 
 def main() -> None:
@@ -59,30 +59,30 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--clients", default="1,16,64")
     parser.add_argument("--seconds", type=float, default=5.0)
-    given = parser.parse_args()
+    args = parser.parse_args()
     rows, labels = load_digits(return_X_y=True)
     model = RandomForestClassifier(n_estimators=100, random_state=7).fit(rows, labels)
     rows, answers = rows[:200].tolist(), model.predict(rows[:200]).tolist()
     with tempfile.TemporaryDirectory() as folder:
         server = Server(registered(pathlib.Path(folder), model), OMP_NUM_THREADS="1").wait_until(200)
         with contextlib.closing(server.process.stdout):
-            for clients in map(int, given.clients.split(",")):
-                told: Any = multiprocessing.Queue()
-                asking = multiprocessing.Process(
-                    target=ask, args=(server.port, clients, rows, answers, given.seconds, told)
+            for clients in map(int, args.clients.split(",")):
+                results: Any = multiprocessing.Queue()
+                api_client = multiprocessing.Process(
+                    target=request, args=(server.port, clients, rows, answers, args.seconds, results)
                 )
-                asking.start()
-                latencies, wrong, refused = told.get()
-                asking.join()
+                api_client.start()
+                latencies, wrong, rejected = results.get()
+                api_client.join()
                 latencies.sort()
                 figures = {
                     "bench": "serving_load",
                     "clients": clients,
-                    "requests_per_s": round(len(latencies) / given.seconds, 1),
+                    "requests_per_s": round(len(latencies) / args.seconds, 1),
                     "p50_ms": round(latencies[len(latencies) // 2] * 1000, 1),
                     "p99_ms": round(latencies[int(len(latencies) * 0.99)] * 1000, 1),
                     "wrong": wrong,
-                    "refused": refused,
+                    "refused": rejected,
                     "cores": os.cpu_count(),
                 }
                 print(json.dumps(figures), flush=True)

@@ -22,27 +22,29 @@ def main(arguments: Optional[list[str]] = None) -> int:
     sync_parser.add_argument(
         "--spool", help="spool folder to upload (default: $PLATFORM_SPOOL, or spool in $PLATFORM_HOME)"
     )
-    of_mlflow = commands.add_parser(
+    import_parser = commands.add_parser(
         "import-mlflow",
         help="import experiments, runs and models from an MLflow server or folder",
         description="Import experiments, runs and models from MLflow. An interrupted import can be restarted, "
         "and skips what was already imported. Needs the mlflow package, which reads the source's "
         "credentials from variables such as MLFLOW_TRACKING_USERNAME.",
     )
-    of_mlflow.add_argument("source", metavar="SOURCE", help="http://HOST:5000, ./mlruns or sqlite:///mlflow.db")
-    of_mlflow.add_argument("--dry-run", action="store_true", help="compare the counts on both sides without importing")
-    of_mlflow.add_argument(
+    import_parser.add_argument("source", metavar="SOURCE", help="http://HOST:5000, ./mlruns or sqlite:///mlflow.db")
+    import_parser.add_argument(
+        "--dry-run", action="store_true", help="compare the counts on both sides without importing"
+    )
+    import_parser.add_argument(
         "--experiment", metavar="NAME", action="append", default=[], help="import only this experiment; can be repeated"
     )
-    of_mlflow.add_argument("--json", action="store_true", help="print the counts as JSON")
-    given = parser.parse_args(arguments)
-    if given.command == "import-mlflow":
+    import_parser.add_argument("--json", action="store_true", help="print the counts as JSON")
+    args = parser.parse_args(arguments)
+    if args.command == "import-mlflow":
         from ._import.command import import_mlflow
 
-        return import_mlflow(given.source, given.experiment, given.dry_run, given.json)
+        return import_mlflow(args.source, args.experiment, args.dry_run, args.json)
     from ._tracking.sync import sync
 
-    return sync(given.spool or _settings.spool_folder())
+    return sync(args.spool or _settings.spool_folder())
 
 
 if __name__ == "__main__":

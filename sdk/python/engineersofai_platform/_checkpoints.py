@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Optional
 
 from . import _settings
 from ._distributed import ranks
-from ._errors import PlatformError, reason, say
+from ._errors import PlatformError, notify, reason
 from ._tracking import artifacts
 from ._tracking.journal import store_file
 
@@ -46,7 +46,7 @@ class SnapshotFile(NamedTuple):
 
 def _listing(paths: list[str]) -> list[tuple[str, str, int, int]]:
     files = ((name, file, os.stat(file)) for path in paths for name, file in artifacts.files_of(path, None))
-    return [(name, file, about.st_size, about.st_mtime_ns // 1000) for name, file, about in files]
+    return [(name, file, info.st_size, info.st_mtime_ns // 1000) for name, file, info in files]
 
 
 def _folder_links(paths: list[str]) -> dict[str, str]:
@@ -98,7 +98,7 @@ def _rank_and_count() -> tuple[int, int]:
     return _number("RANK", 0), _number("WORLD_SIZE", 1)
 
 
-def _least_shards(paths: list[str]) -> int:
+def _min_shards(paths: list[str]) -> int:
     """Scripts save from rank 0, from one rank per node, or from all. This is the fewest that fit this call."""
     rank, world = _rank_and_count()
     nodes = max(1, _number("PET_NNODES", 1))
@@ -159,11 +159,11 @@ class Sequence:
             "rank": _rank_and_count()[0],
             "step": step,
             "sequence": self._number,
-            "count": shards or _least_shards(paths),
+            "count": shards or _min_shards(paths),
             "is_count_exact": shards is not None,
             "saved_us": self._saved_us,
             "started_us": _plan().get("resume", {}).get("at_us", 0),
-            "retain": _settings_of_node().get("retain"),
+            "retain": _node_settings().get("retain"),
             "paths": paths,
             "files": [
                 {
@@ -182,7 +182,7 @@ sequence = Sequence()
 
 
 @functools.cache
-def _settings_of_node() -> dict[str, Any]:
+def _node_settings() -> dict[str, Any]:
     try:
         with open(os.path.join(_settings.spool_folder(), "checkpoints.json"), encoding="utf-8") as file:
             return dict(json.load(file))
@@ -191,7 +191,7 @@ def _settings_of_node() -> dict[str, Any]:
 
 
 def _plan() -> dict[str, Any]:
-    return (_settings_of_node().get("plan") or {}) if _settings.agent_sends() else {}
+    return (_node_settings().get("plan") or {}) if _settings.agent_sends() else {}
 
 
 @functools.cache
@@ -253,7 +253,7 @@ def restore_external(staging: str) -> None:
                     with contextlib.suppress(FileNotFoundError):
                         if not _is_in_place(target, file):
                             shutil.copy2(target, target + ".before-restore")
-                            say(f"{target} differs from the checkpoint; it is kept as {target}.before-restore")
+                            notify(f"{target} differs from the checkpoint; it is kept as {target}.before-restore")
                     os.replace(temporary, target)
                 os.unlink(staged)
             except OSError as error:
@@ -269,12 +269,12 @@ def _warn_of_foreign_files() -> None:
         present = (os.path.join(parent, name) for parent, _, names in os.walk(folder) for name in names)
         foreign = next((file for file in present if file not in restored), None)
         if foreign:
-            say(f"{foreign} is not part of the restored checkpoint, and may be incomplete")
+            notify(f"{foreign} is not part of the restored checkpoint, and may be incomplete")
 
 
 def _is_in_place(target: str, file: dict[str, Any]) -> bool:
     try:
-        about = os.stat(target)
+        info = os.stat(target)
     except FileNotFoundError:
         return False
-    return bool((about.st_size, about.st_mtime_ns // 1000) == (file["size_bytes"], file["modified_us"]))
+    return bool((info.st_size, info.st_mtime_ns // 1000) == (file["size_bytes"], file["modified_us"]))

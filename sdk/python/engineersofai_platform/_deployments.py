@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from . import _process
-from ._client.api import Unanswered, ask
+from ._client.api import Unavailable, request
 from ._errors import PlatformError
 
 TYPE_CHECKING = False
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from ._registered import ModelVersion
 
 # Between two looks at a release on its way.
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 # How long a number is waited for that the store gives to a model registered just now.
 VERSION_SECONDS = 30.0
 
@@ -55,10 +55,10 @@ class Deployment:
         while not self._release["settled"]:
             if time.monotonic() >= until:
                 raise PlatformError(f"{self} is not ready after {seconds:g} s: {self.detail or self.state}")
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
             try:
-                self._release = _release(ask("GET", f"/v1/deployments/{self.model}"), self.version)
-            except Unanswered:
+                self._release = _release(request("GET", f"/v1/deployments/{self.model}"), self.version)
+            except Unavailable:
                 # It goes on without us: a coordinator that restarts is back within seconds.
                 if time.monotonic() >= until:
                     raise
@@ -80,10 +80,10 @@ def _release(view: dict[str, Any], version: Optional[int]) -> dict[str, Any]:
     return next((release for release in releases if version in (None, release["version"])), releases[0])
 
 
-def not_released(asked: dict[str, Any], state: str, why: str) -> Deployment:
+def not_released(body: dict[str, Any], state: str, explanation: str) -> Deployment:
     """What a pipeline gets for a version that has no release."""
-    release = {"version": asked.get("version", 0), "state": state, "detail": why, "goal": None}
-    return Deployment({"model": asked["model"], "releases": [{**release, "settled": True, "paused": False}]}, None)
+    release = {"version": body.get("version", 0), "state": state, "detail": explanation, "goal": None}
+    return Deployment({"model": body["model"], "releases": [{**release, "settled": True, "paused": False}]}, None)
 
 
 def deploy(
@@ -113,7 +113,7 @@ def deploy(
         if version is None and _process.pipeline is None:
             raise PlatformError(f"model {model.name!r} has no version yet: its run has not reached the platform")
         model = model.name
-    asked: dict[str, Any] = {
+    body: dict[str, Any] = {
         "model": model,
         "production": production,
         "stateful": stateful,
@@ -123,8 +123,8 @@ def deploy(
     }
     for key, value in (("version", version), ("pool", pool), ("reason", reason)):
         if value is not None:
-            asked[key] = value
+            body[key] = value
     if _process.pipeline is not None:
-        decided: Deployment = _process.pipeline.deploy(asked)
+        decided: Deployment = _process.pipeline.deploy(body)
         return decided
-    return Deployment(ask("POST", "/v1/deployments", asked), version)
+    return Deployment(request("POST", "/v1/deployments", body), version)

@@ -8,19 +8,19 @@ from __future__ import annotations
 import os
 import sys
 
-_said: set[object] = set()
+_reported: set[object] = set()
 
 
 class PlatformError(Exception):
     """A call that cannot be done: says the value given, what is allowed and what to do next."""
 
 
-def say(message: str, once: object = None) -> None:
+def notify(message: str, once: object = None) -> None:
     """Writes one line to stderr; with `once`, only the first time for that key in this process."""
     if once is not None:
-        if once in _said:
+        if once in _reported:
             return
-        _said.add(once)
+        _reported.add(once)
     try:
         sys.stderr.write("platform: " + message + "\n")
         sys.stderr.flush()

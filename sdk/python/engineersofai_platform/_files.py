@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 
-from ._client.api import Asking, Unanswered
+from ._client.api import ApiClient, Unavailable
 from ._errors import PlatformError, reason
 from ._tracking.artifacts import clean_name
 from ._tracking.journal import sha256_of
@@ -28,13 +28,13 @@ class Artifact:
 
     def download(self, folder: Union[str, os.PathLike[str]] = ".") -> str:
         """Writes the file into a folder, under its path in the run, and gives the path that it has now."""
-        with Asking() as asking:
-            return fetch(asking, self, os.fspath(folder))
+        with ApiClient() as api_client:
+            return fetch(api_client, self, os.fspath(folder))
 
     def read_bytes(self) -> bytes:
         """The content."""
-        with Asking() as asking:
-            content = asking.fetch(f"/v1/blobs/{self.sha256}")
+        with ApiClient() as api_client:
+            content = api_client.fetch(f"/v1/blobs/{self.sha256}")
         if hashlib.sha256(content).hexdigest() != self.sha256:
             raise PlatformError(f"{self.path} failed its checksum; try again")
         return content
@@ -47,7 +47,7 @@ class Artifact:
         return f"Artifact({self.path!r}, {self.size} bytes)"
 
 
-def fetch(asking: Asking, file: Artifact, folder: str) -> str:
+def fetch(api_client: ApiClient, file: Artifact, folder: str) -> str:
     """Writes a file below the folder, whole or not at all."""
     path = os.path.join(folder, *clean_name(file.path).split("/"))
     temporary = f"{path}.{os.urandom(4).hex()}.part"
@@ -56,8 +56,8 @@ def fetch(asking: Asking, file: Artifact, folder: str) -> str:
         with open(temporary, "w+b") as writer:
             for left in reversed(range(TRIES)):
                 try:
-                    asking.fetch(f"/v1/blobs/{file.sha256}", writer)
-                except Unanswered:
+                    api_client.fetch(f"/v1/blobs/{file.sha256}", writer)
+                except Unavailable:
                     if left == 0:
                         raise
                     continue

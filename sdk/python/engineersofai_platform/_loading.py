@@ -15,7 +15,7 @@ import sys
 import time
 
 from . import _settings
-from ._client.api import Asking
+from ._client.api import ApiClient
 from ._client.transport import quoted
 from ._errors import PlatformError, reason
 from ._files import Artifact, fetch
@@ -33,7 +33,7 @@ _INERT_FORMATS = {"ubj", "json", "text", "onnx"}
 # Of what Transformers saves, the rest may hold pickled objects or Python.
 _INERT_FILES = {".json", ".txt", ".safetensors", ".model", ".jinja", ".md"}
 # A download that was given up, by a process that was killed.
-_OLD_SECONDS = 24 * 3600
+_STALE_SECONDS = 24 * 3600
 
 
 class LoadedModel:
@@ -46,7 +46,7 @@ class LoadedModel:
         self.version = version
         self.framework: str = str(manifest.get("framework") or "")
         self.signature: Optional[dict[str, Any]] = manifest.get("signature")
-        self.model: Any = model.answering.model
+        self.model: Any = model.predictor.model
         self._local = LocalModel(name, model)
 
     def predict(self, inputs: Any) -> Any:
@@ -80,12 +80,12 @@ def load_model(model: Union[str, ModelVersion], version: Optional[int] = None, *
             raise PlatformError(f"model {name!r} has no version yet: its run has not reached the platform")
     from .server import loading
 
-    with Asking() as asking:
-        view = _version(asking, name, version)
-        folder = _cached(asking, name, view)
+    with ApiClient() as api_client:
+        view = _version(api_client, name, version)
+        folder = _cached(api_client, name, view)
         manifest = loading.manifest_of(folder)
         if not trusted and _runs_code(loading.form_of(manifest), manifest, folder):
-            _refuse_strangers(asking, name, view)
+            _require_owner(api_client, name, view)
     return _load(name, view["version"], manifest, folder)
 
 
@@ -106,9 +106,9 @@ def _load(name: str, version: int, manifest: dict[str, Any], folder: str) -> Loa
         ) from missing
 
 
-def _version(asking: Asking, name: str, version: Optional[int]) -> dict[str, Any]:
-    view = asking.ask("GET", f"/v1/models/{quoted(name)}")
-    versions = {one["version"]: one for one in view["versions"]}
+def _version(api_client: ApiClient, name: str, version: Optional[int]) -> dict[str, Any]:
+    view = api_client.request("GET", f"/v1/models/{quoted(name)}")
+    versions = {item["version"]: item for item in view["versions"]}
     if view.get("contents_hidden"):
         raise PlatformError(
             f"model {name!r} belongs to tenant {view.get('tenant')!r}, and only its members can load it"
@@ -122,9 +122,9 @@ def _version(asking: Asking, name: str, version: Optional[int]) -> dict[str, Any
     return found
 
 
-def _cached(asking: Asking, name: str, view: dict[str, Any]) -> str:
+def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
     """The folder with the files of a version. It appears there whole, under a name that follows from its content."""
-    files = [Artifact(one) for one in view["files"]]
+    files = [Artifact(item) for item in view["files"]]
     content = "\n".join(sorted(f"{file.sha256} {file.path}" for file in files))
     models = os.path.join(_settings.cache_folder(), "models")
     folder = os.path.join(models, hashlib.sha256(content.encode()).hexdigest()[:32])
@@ -133,13 +133,13 @@ def _cached(asking: Asking, name: str, view: dict[str, Any]) -> str:
     incoming = f"{folder}.part-{os.urandom(4).hex()}"
     try:
         os.makedirs(models, mode=0o700, exist_ok=True)
-        with _alone(folder + ".lock"):
+        with _file_lock(folder + ".lock"):
             # Of the processes of one training, the first has fetched it meanwhile.
             if not os.path.isdir(folder):
                 _remove_old(models)
                 os.mkdir(incoming, mode=0o700)
                 for file in files:
-                    fetch(asking, file, incoming)
+                    fetch(api_client, file, incoming)
                 os.rename(incoming, folder)
     except OSError as error:
         # Where no lock could be had, somebody else may have been faster.
@@ -154,7 +154,7 @@ def _cached(asking: Asking, name: str, view: dict[str, Any]) -> str:
 
 
 @contextlib.contextmanager
-def _alone(path: str) -> Iterator[None]:
+def _file_lock(path: str) -> Iterator[None]:
     """Waits for other processes that hold the same; goes on without where files cannot be locked."""
     with open(path, "wb") as file:
         try:
@@ -170,7 +170,7 @@ def _remove_old(models: str) -> None:
     for name in os.listdir(models):
         path = os.path.join(models, name)
         with contextlib.suppress(OSError):
-            if ".part-" in name and time.time() - os.stat(path).st_mtime > _OLD_SECONDS:
+            if ".part-" in name and time.time() - os.stat(path).st_mtime > _STALE_SECONDS:
                 shutil.rmtree(path, ignore_errors=True)
 
 
@@ -190,9 +190,9 @@ def _runs_code(form: str, manifest: dict[str, Any], folder: str) -> bool:
     return form not in _INERT_FORMATS
 
 
-def _refuse_strangers(asking: Asking, name: str, view: dict[str, Any]) -> None:
-    owner = asking.ask("GET", f"/v1/tracking/{quoted(view['run'])}").get("user")
-    if not owner or owner != asking.ask("GET", "/v1/whoami")["user"]:
+def _require_owner(api_client: ApiClient, name: str, view: dict[str, Any]) -> None:
+    owner = api_client.request("GET", f"/v1/tracking/{quoted(view['run'])}").get("user")
+    if not owner or owner != api_client.request("GET", "/v1/whoami")["user"]:
         raise PlatformError(
             f"{name} v{view['version']} of {owner or 'an unknown user'} can run code when it is loaded; if you trust "
             "that user, call platform.load_model(..., trusted=True)"

@@ -15,7 +15,7 @@ pipeline: Any = None
 
 
 @contextlib.contextmanager
-def driving(driver: Any) -> Iterator[None]:
+def using_driver(driver: Any) -> Iterator[None]:
     """Has steps and deployments go to the driver of a pipeline."""
     global pipeline
     pipeline = driver
@@ -25,7 +25,7 @@ def driving(driver: Any) -> Iterator[None]:
         pipeline = None
 
 
-def is_a_good_end(error: BaseException) -> bool:
+def is_clean_exit(error: BaseException) -> bool:
     """Whether this ends a block or a process as planned."""
     if isinstance(error, SystemExit):
         return error.code in (None, 0)

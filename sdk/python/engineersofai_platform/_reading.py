@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
-from ._client.api import Asking, ask
+from ._client.api import ApiClient, request
 from ._client.transport import quoted
-from ._errors import PlatformError, say
+from ._errors import PlatformError, notify
 from ._files import Artifact
 from ._registered import ModelVersion
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 # Runs asked for at a time. The platform gives at most 1000, and each may have hundreds of parameters.
 PAGE_RUNS = 200
 # The longest series that the platform gives whole.
-MOST_POINTS = 100_000
+MAX_POINTS = 100_000
 # Runs that are shown of a list.
 SHOWN_RUNS = 20
 
@@ -39,27 +39,27 @@ class RecordedRun:
         self.tags: dict[str, str] = dict(view.get("tags") or {})
         self.params: dict[str, Any] = dict(view.get("params") or {})
         latest = view.get("metrics") or {}
-        self.metrics: dict[str, float] = {key: float(one["value"]) for key, one in latest.items()}
+        self.metrics: dict[str, float] = {key: float(item["value"]) for key, item in latest.items()}
         self.started: Optional[datetime] = _time(view.get("started_us"))
         self.ended: Optional[datetime] = _time(view.get("ended_us"))
         # The traceback of one that has failed.
         self.error: Optional[str] = view.get("error")
         self.parent: Optional[str] = view.get("parent")
 
-    def _whole(self) -> dict[str, Any]:
+    def _details(self) -> dict[str, Any]:
         """Lists leave out files and models."""
         if not self._is_whole:
-            self._view, self._is_whole = ask("GET", f"/v1/tracking/{quoted(self.id)}"), True
+            self._view, self._is_whole = request("GET", f"/v1/tracking/{quoted(self.id)}"), True
         return self._view
 
     @property
     def models(self) -> list[ModelVersion]:
         """The versions of models that it has registered; `platform.load_model` and `deploy` take them."""
-        return [_registered(one) for one in self._whole().get("models") or []]
+        return [_registered(item) for item in self._details().get("models") or []]
 
     def artifacts(self) -> list[Artifact]:
         """The files that it has kept."""
-        return [Artifact(one) for one in self._whole().get("artifacts") or []]
+        return [Artifact(item) for item in self._details().get("artifacts") or []]
 
     def history(self, *keys: str, max_points: Optional[int] = None) -> Any:
         """Metrics by step: a DataFrame with the columns `step`, `time` and one for each metric, or without pandas a
@@ -70,12 +70,14 @@ class RecordedRun:
         """
         rows: dict[tuple[int, int], dict[str, Any]] = {}
         names = keys or tuple(key for key in self.metrics if not key.startswith("system/"))
-        with Asking() as asking:
+        with ApiClient() as api_client:
             for key in names:
-                query = urlencode({"key": key, "max_points": max_points or MOST_POINTS})
-                series = asking.ask("GET", f"/v1/tracking/{quoted(self.id)}/metrics?{query}")
+                query = urlencode({"key": key, "max_points": max_points or MAX_POINTS})
+                series = api_client.request("GET", f"/v1/tracking/{quoted(self.id)}/metrics?{query}")
                 if max_points is None and series["count"] > len(series["points"]):
-                    say(f"{key!r} of {self.id} has {series['count']} values; returning {len(series['points'])} of them")
+                    notify(
+                        f"{key!r} of {self.id} has {series['count']} values; returning {len(series['points'])} of them"
+                    )
                 # The server has already left out the values that a resumed attempt superseded.
                 repeats: dict[int, int] = {}
                 for point in series["points"]:
@@ -90,8 +92,8 @@ class RecordedRun:
         """What it has printed, of a run of `platform run`."""
         if not self.id.startswith("run-") or not self.id[4:].isdigit():
             raise PlatformError(f"{self.id} has no log: logs are stored only for runs started with `platform run`")
-        with Asking() as asking:
-            return asking.fetch(f"/v1/runs/{quoted(self.id)}/logs").decode("utf-8", "replace")
+        with ApiClient() as api_client:
+            return api_client.fetch(f"/v1/runs/{quoted(self.id)}/logs").decode("utf-8", "replace")
 
     def __repr__(self) -> str:
         return f"RecordedRun({self.id!r}, name={self.name!r}, status={self.status!r})"
@@ -117,14 +119,14 @@ class RecordedRuns(Sequence[RecordedRun]):
         """Has at least so many of them here, or all."""
         if self._after is None or (count is not None and len(self._found) >= count):
             return
-        with Asking() as asking:
+        with ApiClient() as api_client:
             while self._after is not None and (count is None or len(self._found) < count):
                 left = PAGE_RUNS if self._limit is None else min(PAGE_RUNS, self._limit - len(self._found))
                 if left <= 0:
                     self._after = None
                     return
-                asked = {**self._asked, "limit": str(left), **({"after": self._after} if self._after else {})}
-                page = asking.ask("GET", f"/v1/tracking?{urlencode(asked)}")
+                requested = {**self._asked, "limit": str(left), **({"after": self._after} if self._after else {})}
+                page = api_client.request("GET", f"/v1/tracking?{urlencode(requested)}")
                 self._found += [RecordedRun(view, is_whole=False) for view in page["runs"]]
                 self._after = page.get("next") or None
 
@@ -234,4 +236,4 @@ def runs(where: Optional[str] = None, *, order: Optional[str] = None, limit: Opt
 
 def run(run_id: str) -> RecordedRun:
     """Reads a recorded run by its id, as `platform runs list` shows it: `platform.run("run-17")`."""
-    return RecordedRun(ask("GET", f"/v1/tracking/{quoted(run_id)}"))
+    return RecordedRun(request("GET", f"/v1/tracking/{quoted(run_id)}"))

@@ -25,11 +25,11 @@ class ModelVersion:
     def wait(self, seconds: float = VERSION_SECONDS) -> Optional[int]:
         """Waits for the number; None when it did not come in time."""
         if self._version is None:
-            answer = self._look(seconds)
-            if answer is not None:
-                if answer.get("error"):
-                    raise PlatformError(f"model {self.name!r} was not registered: {answer['error']}")
-                version = answer.get("version")
+            result_for = self._look(seconds)
+            if result_for is not None:
+                if result_for.get("error"):
+                    raise PlatformError(f"model {self.name!r} was not registered: {result_for['error']}")
+                version = result_for.get("version")
                 self._version = int(version) if version is not None else None
         return self._version
 

@@ -14,7 +14,7 @@ import time
 
 from . import _process, _settings
 from ._distributed import stopping
-from ._errors import PlatformError, reason, say
+from ._errors import PlatformError, notify, reason
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ TRACEBACK_CHARACTERS = 64 * 1024
 lock = threading.RLock()
 open_runs: list[Run] = []
 _engine: Optional[Engine] = None
-_end_watched = False
+_exit_hook_registered = False
 
 
 class Run:
@@ -58,7 +58,7 @@ class Run:
         self._recorder: Recorder = Recorder(engine.spool, identity, engine.wake)
         self._closed = False
         # A step's function has it, and must not end it.
-        self._is_lent = False
+        self._is_step_run = False
         self._params: dict[str, Any] = {}
         self._process = os.getpid()
         self._thread = threading.get_ident()
@@ -90,17 +90,17 @@ class Run:
             if step is not None and step.__class__ is not int:
                 step = _clean_step(step)
             if self._closed:
-                self._say_closed()
+                self._warn_closed()
                 return
             recorder = self._recorder
             buffer = recorder.buffer
             buffer.append((_now_ns(), step, numbers))
             if len(buffer) > recorder.wake_entries:
-                recorder.pressed()
-            if stopping.wanted:
+                recorder.on_buffer_full()
+            if stopping.save_requested:
                 self._save_before_stop()
         except Exception as error:
-            say(
+            notify(
                 f"log_metrics skipped {type(metrics).__name__}: {error}; pass a mapping of names to numbers",
                 once="log_metrics",
             )
@@ -114,10 +114,10 @@ class Run:
         try:
             if not self._closed:
                 self._recorder.record("progress", done=_count(done), total=_count(total))
-                if stopping.wanted:
+                if stopping.save_requested:
                     self._save_before_stop()
         except Exception as error:
-            say(f"log_progress skipped {done!r} of {total!r}: {error}", once="log_progress")
+            notify(f"log_progress skipped {done!r} of {total!r}: {error}", once="log_progress")
 
     def log_checkpoint(
         self,
@@ -139,13 +139,13 @@ class Run:
 
         saved_us = _now_ns() // 1000
         if self._closed:
-            self._say_closed()
+            self._warn_closed()
             return
         if shards is not None and (not isinstance(shards, int) or shards < 1):
             raise PlatformError(f"shards={shards!r} is not a number of ranks; pass 1 or more")
         if step is not None:
             step = _clean_step(step)
-        paths = [os.fspath(one) for one in ([path] if isinstance(path, (str, os.PathLike)) else path or ())]
+        paths = [os.fspath(item) for item in ([path] if isinstance(path, (str, os.PathLike)) else path or ())]
         is_restorable = _settings.agent_sends()
         try:
             files = _checkpoints.snapshot(
@@ -163,8 +163,8 @@ class Run:
             self._checkpoint = _checkpoints.Checkpoint(os.path.abspath(paths[0]) if paths else None, step)
         except OSError as error:
             # Training goes on, and the previous checkpoint still counts.
-            say(f"checkpoint {', '.join(paths)} was not saved: {reason(error)}")
-        if stopping.wanted and (shards is not None or not _checkpoints.sequence.expects_more()):
+            notify(f"checkpoint {', '.join(paths)} was not saved: {reason(error)}")
+        if stopping.save_requested and (shards is not None or not _checkpoints.sequence.expects_more()):
             stopping.saved()
 
     def latest_checkpoint(self) -> Optional[Checkpoint]:
@@ -186,7 +186,7 @@ class Run:
         if all_ranks:
             return stopping.wanted_by_any_rank()
         stopping.listen()
-        return stopping.wanted
+        return stopping.save_requested
 
     def before_stop(self, save: Callable[[], object]) -> None:
         """Has `save` called when `should_checkpoint` would say yes: by the next `log_metrics` or
@@ -199,13 +199,13 @@ class Run:
         if save is None:
             return
         # What it logs itself must neither call it again nor let the stop go on.
-        stopping.wanted = False
+        stopping.save_requested = False
         begun_us = _now_ns() // 1000
         try:
             save()
             self._record_now("checkpoint", at_us=begun_us, step=None)
         except Exception as error:
-            say(f"the before_stop callback failed: {type(error).__name__}: {error}")
+            notify(f"the before_stop callback failed: {type(error).__name__}: {error}")
         stopping.saved()
 
     def log_params(self, params: Mapping[str, Any]) -> None:
@@ -215,7 +215,7 @@ class Run:
         try:
             cleaned = {clean_key(key): clean_param(value) for key, value in params.items()}
         except Exception as error:
-            say(f"log_params skipped {type(params).__name__}: {error}; pass a mapping", once="log_params")
+            notify(f"log_params skipped {type(params).__name__}: {error}; pass a mapping", once="log_params")
             return
         self._params.update(cleaned)
         for part in batches(cleaned):
@@ -232,7 +232,7 @@ class Run:
         try:
             cleaned = _clean_tags(tags)
         except Exception as error:
-            say(f"set_tags skipped {type(tags).__name__}: {error}; pass a mapping", once="set_tags")
+            notify(f"set_tags skipped {type(tags).__name__}: {error}; pass a mapping", once="set_tags")
             return
         for part in batches(cleaned):
             self._record_now("tags", tags=part)
@@ -245,10 +245,10 @@ class Run:
         from ._tracking import artifacts
 
         if self._closed:
-            self._say_closed()
+            self._warn_closed()
             return
         for relative, file in artifacts.files_of(path, name):
-            if not self._keep_artifact(relative, file):
+            if not self._store_artifact(relative, file):
                 # A full disk: the flusher tries again, and training goes on.
                 self._artifacts_waiting.append((relative, file))
 
@@ -279,7 +279,7 @@ class Run:
     def _log_content(self, kind: str, value: Any, name: str, step: Optional[int] = None) -> None:
         """Never raises: a plot is not worth the training that it shows."""
         if self._closed:
-            self._say_closed()
+            self._warn_closed()
             return
         try:
             from ._tracking import contents
@@ -287,7 +287,7 @@ class Run:
             path = contents.write(kind, value, name, step, self._recorder.journal.files_folder)
             self._record_now("artifact", **path)
         except Exception as error:
-            say(f"log_{kind} skipped {name!r}: {_told(error)}", once=(kind, type(error)))
+            notify(f"log_{kind} skipped {name!r}: {_describe_error(error)}", once=(kind, type(error)))
 
     def log_note(self, text: str) -> None:
         """Adds a line with the time to the run's notes, its tag `note`."""
@@ -296,17 +296,17 @@ class Run:
 
             self._notes = contents.with_note(self._notes, str(text), _now_ns() // 10**9)
         except Exception as error:
-            say(f"log_note skipped {type(text).__name__}: {_told(error)}", once="log_note")
+            notify(f"log_note skipped {type(text).__name__}: {_describe_error(error)}", once="log_note")
             return
         self.set_tags({"note": self._notes})
 
-    def _keep_artifact(self, relative: str, file: str) -> bool:
+    def _store_artifact(self, relative: str, file: str) -> bool:
         from ._tracking.journal import store_file
 
         try:
             address, size = store_file(self._recorder.journal.files_folder, file)
         except OSError as error:
-            say(
+            notify(
                 f"artifact {relative!r} will be retried: cannot copy {file} to {self._engine.spool} "
                 f"({reason(error)}); free some space",
                 once=("artifact", relative),
@@ -318,7 +318,7 @@ class Run:
     def _retry_artifacts(self) -> None:
         waiting, self._artifacts_waiting = self._artifacts_waiting, []
         for relative, file in waiting:
-            if not self._keep_artifact(relative, file):
+            if not self._store_artifact(relative, file):
                 self._artifacts_waiting.append((relative, file))
 
     def register_model(
@@ -371,28 +371,28 @@ class Run:
         )
         recorder, engine = self._recorder, self._engine
 
-        def look(seconds: float) -> Optional[dict[str, Any]]:
+        def get_result(seconds: float) -> Optional[dict[str, Any]]:
             if sequence is None:
                 return None
             if seconds <= 0:
-                return engine.answer(recorder, sequence)
-            return engine.wait_for_answer(recorder, sequence, seconds)
+                return engine.result_for(recorder, sequence)
+            return engine.wait_for_result(recorder, sequence, seconds)
 
-        registered = ModelVersion(name, self.id, look)
+        registered = ModelVersion(name, self.id, get_result)
         if registered.wait(wait_seconds) is None:
-            say(f"model {name!r} is saved; it gets its version when the records of run {self.id} arrive")
+            notify(f"model {name!r} is saved; it gets its version when the records of run {self.id} arrive")
         return registered
 
     def _record_now(self, kind: str, **fields: object) -> Optional[int]:
         if self._closed:
-            self._say_closed()
+            self._warn_closed()
             return None
         sequence = self._recorder.record_now(kind, **fields)
         self._engine.deliver(self._recorder)
         return sequence
 
-    def _say_closed(self) -> None:
-        say(f"run {self.id} is closed; further logging is ignored", once=("closed", self.id))
+    def _warn_closed(self) -> None:
+        notify(f"run {self.id} is closed; further logging is ignored", once=("closed", self.id))
 
     # Life and end.
 
@@ -441,12 +441,12 @@ class Run:
         if status not in ("finished", "failed"):
             raise PlatformError(f"{status!r} is not a status; expected finished and failed")
         with lock:
-            if self._closed or self._is_lent:
+            if self._closed or self._is_step_run:
                 return
             if self._artifacts_waiting:
                 self._retry_artifacts()
             for relative, file in self._artifacts_waiting:
-                say(f"artifact {relative!r} is lost: {file} could not be copied to {self._engine.spool}")
+                notify(f"artifact {relative!r} is lost: {file} could not be copied to {self._engine.spool}")
             self._closed = True
             if self in open_runs:
                 open_runs.remove(self)
@@ -474,7 +474,7 @@ class Run:
         error: Optional[BaseException],
         trace: Optional[TracebackType],
     ) -> None:
-        if error is None or _process.is_a_good_end(error):
+        if error is None or _process.is_clean_exit(error):
             self.close()
         else:
             self.close("failed", _process.traceback_of(error))
@@ -498,13 +498,13 @@ def enclosing_run() -> Optional[str]:
     return open_runs[-1].id if open_runs else None
 
 
-def surrounding_block() -> Optional[str]:
+def run_of_current_block() -> Optional[str]:
     """The run in whose `with` block this thread is."""
     here = threading.get_ident()
     return next((run.id for run in reversed(open_runs) if run._block == here), None)
 
 
-def engine_of_this_process() -> Engine:
+def get_engine() -> Engine:
     """Started with the first run."""
     global _engine
     if _engine is None:
@@ -513,22 +513,22 @@ def engine_of_this_process() -> Engine:
         _engine = Engine()
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=_after_fork)
-        _watch_the_end()
+        _register_exit_hook()
     return _engine
 
 
-def _watch_the_end() -> None:
+def _register_exit_hook() -> None:
     """Closes what is open when this process ends."""
-    global _end_watched
-    if not _end_watched:
-        atexit.register(_at_end)
-        _end_watched = True
+    global _exit_hook_registered
+    if not _exit_hook_registered:
+        atexit.register(_at_exit)
+        _exit_hook_registered = True
     processes = sys.modules.get("multiprocessing.process")
     if processes is not None and processes.parent_process() is not None:
         # A child of multiprocessing ends without atexit, but runs these.
         from multiprocessing.util import Finalize
 
-        Finalize(None, _at_end, exitpriority=100)
+        Finalize(None, _at_exit, exitpriority=100)
 
 
 def _after_fork() -> None:
@@ -539,7 +539,7 @@ def _after_fork() -> None:
         wake = _engine.wake
 
         def first_record() -> None:
-            _watch_the_end()
+            _register_exit_hook()
             wake()
 
         for run in open_runs:
@@ -547,12 +547,12 @@ def _after_fork() -> None:
             run._recorder.wake_with(first_record)
 
 
-def _at_end() -> None:
+def _at_exit() -> None:
     """Closes what the script left open, as failed when it ended by an error nobody caught."""
     for run in reversed(list(open_runs)):
         error = getattr(sys, "last_value", None)
         # An interactive shell keeps the last error of any cell: that says nothing about the run.
-        if error is None or error is run._last_error or "IPython" in sys.modules or _process.is_a_good_end(error):
+        if error is None or error is run._last_error or "IPython" in sys.modules or _process.is_clean_exit(error):
             run.close()
         else:
             run.close("failed", _process.traceback_of(error))
@@ -564,7 +564,7 @@ def model(kind: T) -> T:
     return kind
 
 
-def _told(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return str(error) if isinstance(error, PlatformError) else f"{type(error).__name__}: {reason(error)}"
 
 
@@ -585,7 +585,7 @@ def _clean_step(step: Any) -> Optional[int]:
 
     cleaned = clean_step(step)
     if cleaned is None:
-        say(f"step {step!r} is not an integer; using each metric's next step instead", once="step")
+        notify(f"step {step!r} is not an integer; using each metric's next step instead", once="step")
     return cleaned
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from ._errors import PlatformError, reason, say
+from ._errors import PlatformError, notify, reason
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def usable_spool_folder() -> str:
             os.makedirs(other, mode=0o700, exist_ok=True)
         except OSError:
             return spool
-        say(
+        notify(
             f"cannot write to {spool} ({reason(error)}); recording to {other}; set PLATFORM_SPOOL to a writable folder",
             once="spool",
         )
@@ -73,7 +73,7 @@ def server() -> Optional[Server]:
     token = os.environ.get("PLATFORM_TOKEN")
     if url and token and not url.startswith("https:"):
         return Server(url, token)
-    kept: dict[str, object] = {}
+    config: dict[str, object] = {}
     path = os.path.join(home(), "client.json")
     try:
         import json
@@ -81,25 +81,25 @@ def server() -> Optional[Server]:
         with open(path, encoding="utf-8") as file:
             content = json.load(file)
         if isinstance(content, dict):
-            kept = content
+            config = content
     except FileNotFoundError:
         pass
     except (OSError, ValueError) as error:
-        say(f"cannot read {path} ({reason(error)}); run `platform login` to write it again", once="client.json")
-    kept_url = kept.get("url")
-    kept_token = kept.get("token")
+        notify(f"cannot read {path} ({reason(error)}); run `platform login` to write it again", once="client.json")
+    config_url = config.get("url")
+    config_token = config.get("token")
     # It is no secret, and certifies one cluster alone.
-    authority = kept.get("authority")
+    authority = config.get("authority")
     authority = authority if isinstance(authority, str) else None
     if url:
         # A token is only ever sent to the server it was made for.
-        if isinstance(kept_url, str) and kept_url.rstrip("/") == url.rstrip("/") and isinstance(kept_token, str):
-            return Server(url, token or kept_token, authority)
+        if isinstance(config_url, str) and config_url.rstrip("/") == url.rstrip("/") and isinstance(config_token, str):
+            return Server(url, token or config_token, authority)
         return Server(url, token, authority)
-    if isinstance(kept_url, str) and kept_url:
-        token = token or (kept_token if isinstance(kept_token, str) else None)
-        socket = kept.get("socket")
-        return Server(kept_url, token, authority, socket if isinstance(socket, str) else None)
+    if isinstance(config_url, str) and config_url:
+        token = token or (config_token if isinstance(config_token, str) else None)
+        socket = config.get("socket")
+        return Server(config_url, token, authority, socket if isinstance(socket, str) else None)
     return None
 
 
@@ -127,10 +127,10 @@ def platform_tags() -> dict[str, str]:
     return {str(key): str(value) for key, value in tags.items()} if isinstance(tags, dict) else {}
 
 
-def system_metrics_seconds(asked: Optional[float]) -> float:
+def system_metrics_seconds(requested: Optional[float]) -> float:
     """Seconds between samples of system metrics; 0: none."""
-    if asked is not None:
-        return max(0.0, float(asked))
+    if requested is not None:
+        return max(0.0, float(requested))
     text = os.environ.get("PLATFORM_SYSTEM_METRICS", "").strip().lower()
     if text in ("off", "false", "no", "0"):
         return 0.0

@@ -8,7 +8,7 @@ import sys
 import threading
 
 from . import _runs, _settings
-from ._errors import PlatformError, say
+from ._errors import PlatformError, notify
 from ._runs import Run
 from ._sweeps import sweep_parameters
 
@@ -24,19 +24,19 @@ _private: set[str] = set()
 # The first run of a process inside a platform run is that run; later ones are its children.
 _attached = False
 # The run of the step that each thread is in, until the step asks for it.
-_lent: dict[int, Run] = {}
+_step_runs: dict[int, Run] = {}
 
 
 @contextlib.contextmanager
-def lending(run: Run) -> Iterator[None]:
+def step_run(run: Run) -> Iterator[None]:
     """Has the first `training_run` of a step give the step's own run, which stays open for the result."""
-    _lent[threading.get_ident()] = run
-    run._is_lent = True
+    _step_runs[threading.get_ident()] = run
+    run._is_step_run = True
     try:
         yield
     finally:
-        _lent.pop(threading.get_ident(), None)
-        run._is_lent = False
+        _step_runs.pop(threading.get_ident(), None)
+        run._is_step_run = False
 
 
 def training_run(
@@ -64,16 +64,16 @@ def training_run(
         if given is not None and not hasattr(given, "items"):
             raise PlatformError(f"{what}={given!r} is not a mapping; pass one such as {{'team': 'nlp'}}")
     if private and (_settings.platform_run() or "").startswith("run-"):
-        say("private=True has no effect: a tenant sees every run that is submitted to the platform", once="private")
+        notify("private=True has no effect: a tenant sees every run that is submitted to the platform", once="private")
     elif private:
         tags = {**(tags or {}), _VISIBILITY: "private"}
-    lent = None if nested or resume else _lent.pop(threading.get_ident(), None)
-    if lent is not None:
-        lent.set_tags(tags or {})
-        lent.log_params(params or {})
-        return lent
+    existing = None if nested or resume else _step_runs.pop(threading.get_ident(), None)
+    if existing is not None:
+        existing.set_tags(tags or {})
+        existing.log_params(params or {})
+        return existing
     with _runs.lock:
-        engine = _runs.engine_of_this_process()
+        engine = _runs.get_engine()
         inside = _settings.platform_run()
         if inside is not None:
             _settings.check_run(inside)
@@ -96,7 +96,7 @@ def training_run(
         else:
             identity = _settings.new_local_run()
             if nested is None:
-                parent = _runs.surrounding_block()
+                parent = _runs.run_of_current_block()
             elif nested:
                 parent = _runs.enclosing_run()
         own = identity == inside
@@ -135,7 +135,7 @@ def continue_steps(run: Run) -> None:
     server = None if _settings.agent_sends() else _settings.server()
     if server is None:
         return
-    from ._client.transport import Client, Refused, Unreachable, quoted
+    from ._client.transport import Client, Rejected, Unreachable, quoted
 
     try:
         client = Client(server)
@@ -146,7 +146,7 @@ def continue_steps(run: Run) -> None:
             run._recorder.set_step(key, int(latest["step"]) + 1)
         tags = view.get("tags")
         run._notes = str(tags.get("note", "")) if isinstance(tags, dict) else ""
-    except (Unreachable, Refused, KeyError, TypeError, ValueError):
+    except (Unreachable, Rejected, KeyError, TypeError, ValueError):
         # Offline: steps start at 0 again, and the user may give `step=`.
         pass
 

@@ -82,8 +82,8 @@ def sweep(
     arguments += [*options, "--", *command]
     ended = subprocess.run(arguments, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     try:
-        answer = json.loads(ended.stdout)
-        return str(answer["array"]["id"])
+        result_for = json.loads(ended.stdout)
+        return str(result_for["array"]["id"])
     except (ValueError, KeyError, TypeError):
         raise PlatformError(f"the sweep was not started: {ended.stderr.strip()}") from None
 

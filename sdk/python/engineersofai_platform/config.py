@@ -101,20 +101,20 @@ def read(path: Path, settings: Mapping[str, Setting]) -> dict[str, Any]:
     values: dict[str, Any] = {}
     problems = []
     for key, node in root.value:
-        name, place = str(key.value), f"line {key.start_mark.line + 1} of {path.name}"
+        name, location = str(key.value), f"line {key.start_mark.line + 1} of {path.name}"
         if name not in settings:
             similar = difflib.get_close_matches(name.lower(), settings, 1)
             hint = f"did you mean {similar[0]}?" if similar else f"the script declares {', '.join(settings)}"
-            problems.append(f"{place}: unknown setting {name}; {hint}")
+            problems.append(f"{location}: unknown setting {name}; {hint}")
         elif name in values:
-            problems.append(f"{place}: {name} is set twice; remove one")
+            problems.append(f"{location}: {name} is set twice; remove one")
         else:
             try:
                 values[name] = settings[name].convert(node)
             except (ValueError, PlatformError):
                 values[name] = None
                 given = repr(node.value) if node.id == "scalar" else f"a {node.id}"
-                problems.append(f"{place}: {name} is {given}; it must be {settings[name].allowed}")
+                problems.append(f"{location}: {name} is {given}; it must be {settings[name].allowed}")
     for name, setting in settings.items():
         if name not in values:
             problems.append(f"{path.name} lacks {name}; set it to {setting.allowed}")

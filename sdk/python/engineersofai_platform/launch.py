@@ -16,7 +16,7 @@ from importlib.util import find_spec
 from typing import Any, NamedTuple, Optional
 
 from ._distributed import failures
-from ._errors import PlatformError, say
+from ._errors import PlatformError, notify
 
 USAGE = "usage: python -m engineersofai_platform.launch torchrun|accelerate|deepspeed (SCRIPT | -m MODULE) [ARGS]"
 ACCELERATE_CONFIGS = ("accelerate_config.yaml", "accelerate.yaml", "default_config.yaml")
@@ -96,7 +96,7 @@ def _accelerate(program: Program, topology: Topology) -> None:
     accelerate: Any = import_module("accelerate.commands.launch")
     config = _accelerate_config()
     if config:
-        say(f"Accelerate uses {config}")
+        notify(f"Accelerate uses {config}")
         options.append(f"--config_file={config}")
     elif not os.path.isfile(accelerate.default_config_file):
         # Accelerate warns about each default that it has to assume.

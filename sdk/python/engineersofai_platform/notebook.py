@@ -15,14 +15,14 @@ import tempfile
 import time
 
 from . import _settings
-from ._errors import reason, say
+from ._errors import notify, reason
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
 # The path of a socket ends at some 100 bytes.
-LONGEST_SOCKET_FOLDER = 80
+MAX_SOCKET_FOLDER = 80
 
 
 def main(arguments: Optional[list[str]] = None) -> int:
@@ -32,29 +32,31 @@ def main(arguments: Optional[list[str]] = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform.notebook")
     parser.add_argument("notebook", help="path of the .ipynb file")
     parser.add_argument("--kernel", help="kernel to use (default: the one the notebook names, else python3)")
-    given = parser.parse_args(arguments)
-    path: str = given.notebook
+    args = parser.parse_args(arguments)
+    path: str = args.notebook
     if not os.path.isfile(path):
-        say(f"no notebook {path!r} in {os.getcwd()}")
+        notify(f"no notebook {path!r} in {os.getcwd()}")
         return 2
     try:
         import nbclient  # noqa: F401
 
         files = importlib.import_module("nbformat")
     except ImportError as error:
-        say(f"running notebooks needs {error.name}; pip install nbclient ipykernel")
+        notify(f"running notebooks needs {error.name}; pip install nbclient ipykernel")
         return 1
     try:
         notebook = files.read(path, as_version=4)
     except Exception as error:  # nbformat raises many kinds for a file that is no notebook
-        say(f"{path!r} is not a notebook: {type(error).__name__}: {str(error).splitlines()[0] if str(error) else ''}")
+        notify(
+            f"{path!r} is not a notebook: {type(error).__name__}: {str(error).splitlines()[0] if str(error) else ''}"
+        )
         return 2
-    code = _execute(notebook, path, given.kernel)
+    code = _execute(notebook, path, args.kernel)
     executed = os.path.splitext(path)[0] + ".executed.ipynb"
     try:
         files.write(notebook, executed)
     except OSError as error:
-        say(f"cannot write {executed} ({reason(error)})")
+        notify(f"cannot write {executed} ({reason(error)})")
         return 1
     print(f"executed notebook: {executed}", flush=True)
     record(executed)
@@ -74,7 +76,7 @@ def _execute(notebook: Any, path: str, kernel: Optional[str]) -> int:
                 if kernel is not None or named == "python3":
                     raise
                 # Notebooks carry the kernel name of the laptop they were written on.
-                say(f"kernel {named!r} is not installed here; using python3")
+                notify(f"kernel {named!r} is not installed here; using python3")
                 _client(notebook, path, "python3", sockets).execute()
     except CellExecutionError as error:
         sys.stdout.flush()
@@ -83,10 +85,10 @@ def _execute(notebook: Any, path: str, kernel: Optional[str]) -> int:
         sys.stderr.write(text if sys.stderr.isatty() else re.sub(r"\x1b\[[0-9;]*m", "", text))
         return 1
     except DeadKernelError:
-        say("the kernel died while running a cell; it may have run out of memory")
+        notify("the kernel died while running a cell; it may have run out of memory")
         return 1
     except NoSuchKernel:
-        say(f"kernel {named!r} is not installed; pip install ipykernel")
+        notify(f"kernel {named!r} is not installed; pip install ipykernel")
         return 1
     return 0
 
@@ -135,7 +137,7 @@ def _client(notebook: Any, path: str, kernel: str, sockets: str) -> Any:
         on_cell_execute=on_start,
         on_cell_executed=on_executed,
     )
-    if os.name == "posix" and len(sockets) <= LONGEST_SOCKET_FOLDER:
+    if os.name == "posix" and len(sockets) <= MAX_SOCKET_FOLDER:
         # Sockets in a folder of our own: other users of the node cannot listen in, as they could on TCP.
         kernel_process = streaming.create_kernel_manager()
         kernel_process.transport = "ipc"
@@ -157,7 +159,7 @@ def record(path: str) -> None:
     try:
         address, size = store_file(recorder.journal.files_folder, path)
     except OSError as error:
-        say(f"cannot save {path} as an artifact ({reason(error)})")
+        notify(f"cannot save {path} as an artifact ({reason(error)})")
         return
     engine.add(recorder)
     name = re.sub(r"^.*/", "", path.replace(os.sep, "/"))

@@ -8,12 +8,16 @@ from engineersofai_platform import PlatformError
 from engineersofai_platform._models import signatures
 
 
-def alike(given, wanted):
+def approx_equal(given, wanted):
     """Equal, but for the last digits of numbers."""
     if isinstance(wanted, list):
-        return isinstance(given, list) and len(given) == len(wanted) and all(map(alike, given, wanted))
+        return isinstance(given, list) and len(given) == len(wanted) and all(map(approx_equal, given, wanted))
     if isinstance(wanted, dict):
-        return isinstance(given, dict) and set(given) == set(wanted) and all(alike(given[k], wanted[k]) for k in wanted)
+        return (
+            isinstance(given, dict)
+            and set(given) == set(wanted)
+            and all(approx_equal(given[k], wanted[k]) for k in wanted)
+        )
     if isinstance(wanted, float) and not isinstance(given, (str, bool)) and given is not None:
         return given == pytest.approx(wanted, rel=1e-4, abs=1e-6)
     return type(given) is type(wanted) and given == wanted
@@ -32,25 +36,25 @@ def assert_load_model_agrees(url, rows, rng):
         rows = [dict(zip(names, row)) for row in data]
         bodies = [{"dataframe_records": rows}, {"dataframe_split": {"columns": names, "data": data}}]
         objects = [pandas.DataFrame(rows, index=[9, 3, 3, 0])]
-        if not url.serving.model.taken.is_single:
+        if not url.serving.model.input_schema.is_single:
             bodies.append({"inputs": by_column})
             objects.append(by_column)
-        if url.serving.model.taken.kind == "table":
+        if url.serving.model.input_schema.kind == "table":
             misnamed = pandas.DataFrame(rows).rename(columns={names[0]: "other"})
-            assert url.ask(misnamed.to_dict("records"))[0] == 400
+            assert url.request(misnamed.to_dict("records"))[0] == 400
             with pytest.raises(PlatformError, match="lacks"):
                 loaded.predict(misnamed)
     elif isinstance(rows[0], str):
         bodies, objects = [{"dataframe_records": [{"text": row} for row in rows]}], [pandas.Series(rows)]
     else:
         bodies, objects = [{"dataframe_split": {"data": rows}}], [numpy.array(rows)]
-    has_probabilities = url.serving.model.answering.probabilities is not None
+    has_probabilities = url.serving.model.predictor.probabilities is not None
     path = f"/invocations?probabilities={int(has_probabilities)}"
-    status, wanted = url.ask(rows, path)
+    status, wanted = url.request(rows, path)
     assert status == 200, wanted
     for body in [{"inputs": rows, "params": {}}, *bodies]:
-        assert alike(url.ask(body, path)[1], wanted), body
+        assert approx_equal(url.request(body, path)[1], wanted), body
     for given in [rows, *objects]:
-        assert alike(signatures.plain(loaded.predict(given)), wanted["predictions"]), given
+        assert approx_equal(signatures.plain(loaded.predict(given)), wanted["predictions"]), given
         if has_probabilities:
-            assert alike(signatures.plain(loaded.predict_proba(given)), wanted["probabilities"]), given
+            assert approx_equal(signatures.plain(loaded.predict_proba(given)), wanted["probabilities"]), given

@@ -39,16 +39,16 @@ class Script:
         self.spool = folder / "home" / "spool"
 
     def environment(self, **variables):
-        kept = {key: value for key, value in os.environ.items() if not key.startswith("PLATFORM_")}
-        kept.update(
+        retained = {key: value for key, value in os.environ.items() if not key.startswith("PLATFORM_")}
+        retained.update(
             PLATFORM_HOME=str(self.folder / "home"),
             XDG_CACHE_HOME=str(self.folder / "cache"),
             PLATFORM_SYSTEM_METRICS="off",
             PYTHONPATH=PACKAGE,
             PYTHONWARNINGS="ignore::DeprecationWarning",
         )
-        kept.update({key: str(value) for key, value in variables.items()})
-        return kept
+        retained.update({key: str(value) for key, value in variables.items()})
+        return retained
 
     def start(self, code, **variables):
         path = self.folder / "script.py"

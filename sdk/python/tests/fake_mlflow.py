@@ -6,15 +6,15 @@ import itertools
 import json
 import os
 import threading
-from types import SimpleNamespace as Thing
+from types import SimpleNamespace
 from urllib.parse import parse_qs, unquote, urlsplit
 
-from engineersofai_platform._client.transport import Refused, Unreachable
+from engineersofai_platform._client.transport import Rejected, Unreachable
 
 FILES = "/api/2.0/mlflow-artifacts/artifacts"
 
 
-class Cut(BaseException):
+class Interrupted(BaseException):
     """The import is killed."""
 
 
@@ -27,13 +27,13 @@ def listed(of):
 
 
 class FakePlatform:
-    """Has the methods of `_http.Client`. Calls are counted; after `cut_at` of them the import ends."""
+    """Has the methods of `_http.Client`. Calls are counted; after `interrupt_at` of them the import ends."""
 
     def __init__(self):
         self.experiments, self.runs, self.models, self.registered, self.files = {"Default": ("0", {})}, {}, {}, {}, {}
         self.numbers = itertools.count(1)
         self.lock = threading.Lock()
-        self.calls, self.cut_at, self.lost_answers = 0, None, set()
+        self.calls, self.interrupt_at, self.lost_responses = 0, None, set()
 
     def close(self):
         pass
@@ -44,25 +44,25 @@ class FakePlatform:
 
     def answer(self, method, path, body):
         self.calls += 1
-        if self.cut_at and self.calls >= abs(self.cut_at) + (self.cut_at < 0):
-            raise Cut
+        if self.interrupt_at and self.calls >= abs(self.interrupt_at) + (self.interrupt_at < 0):
+            raise Interrupted
         parts = urlsplit(path)
         if parts.path.startswith(FILES):
             return self.of_files(method, parts, body)
         fields = json.loads(body) if body else {key: value[0] for key, value in parse_qs(parts.query).items()}
         name = parts.path.split("/mlflow/")[1]
-        answer = getattr(self, f"{method}_{name.replace('/', '_').replace('-', '_')}".lower(), None)
-        if answer is None:
+        response = getattr(self, f"{method}_{name.replace('/', '_').replace('-', '_')}".lower(), None)
+        if response is None:
             _, id, *rest = name.split("/")
-            answer = self.change_model
+            response = self.change_model
             fields.update(model_id=id)
-        answer = answer(fields)
-        if self.calls in self.lost_answers:
+        response = response(fields)
+        if self.calls in self.lost_responses:
             raise Unreachable("timed out")
         # Killed after the call was done, before anything came of it.
-        if self.cut_at == -self.calls:
-            raise Cut
-        return json.loads(json.dumps(answer))
+        if self.interrupt_at == -self.calls:
+            raise Interrupted
+        return json.loads(json.dumps(response))
 
     def of_files(self, method, parts, body):
         if method == "PUT":
@@ -75,7 +75,7 @@ class FakePlatform:
 
     def get_experiments_get_by_name(self, fields):
         if fields["experiment_name"] not in self.experiments:
-            raise Refused(404, "unknown", {})
+            raise Rejected(404, "unknown", {})
         id, tags = self.experiments[fields["experiment_name"]]
         return {"experiment": {"experiment_id": id, "tags": listed(tags)}}
 
@@ -98,7 +98,7 @@ class FakePlatform:
 
     def post_runs_create(self, fields):
         if fields["run_name"] == "refused":
-            raise Refused(400, "run_name is not valid", {})
+            raise Rejected(400, "run_name is not valid", {})
         id = f"local-{next(self.numbers):026}"
         uri = f"mlflow-artifacts:/{fields['experiment_id']}/{id}/artifacts"
         info = {**fields, "run_id": id, "artifact_uri": uri, "lifecycle_stage": "active", "status": "RUNNING"}
@@ -121,7 +121,7 @@ class FakePlatform:
     def post_runs_log_batch(self, fields):
         run = self.runs[fields["run_id"]]
         if any("*" in entry["key"] for kind in ("metrics", "params", "tags") for entry in fields.get(kind, [])):
-            raise Refused(400, "name is not valid", {})
+            raise Rejected(400, "name is not valid", {})
         assert sum(len(fields.get(kind, [])) for kind in ("metrics", "params", "tags")) <= 1000
         for key, value in tags(fields, "params").items():
             assert run["params"].setdefault(key, value) == value
@@ -141,7 +141,7 @@ class FakePlatform:
 
     def note(self, fields):
         noted = self.runs[fields["run_id"]]["inputs"]
-        noted.extend(one for one in fields.get("datasets", []) + fields["models"] if one not in noted)
+        noted.extend(item for item in fields.get("datasets", []) + fields["models"] if item not in noted)
         return {}
 
     post_runs_log_inputs = post_runs_outputs = note
@@ -161,8 +161,8 @@ class FakePlatform:
         return {"model": self.model(self.models[id])}
 
     def post_logged_models_search(self, fields):
-        models = [one for one in self.models.values() if one["info"]["experiment_id"] in fields["experiment_ids"]]
-        return {"models": [self.model(one) for one in models if self.fits(one["tags"], fields)]}
+        models = [item for item in self.models.values() if item["info"]["experiment_id"] in fields["experiment_ids"]]
+        return {"models": [self.model(item) for item in models if self.fits(item["tags"], fields)]}
 
     def change_model(self, fields):
         model = self.models[fields["model_id"]]
@@ -172,7 +172,7 @@ class FakePlatform:
 
     def get_registered_models_get(self, fields):
         if fields["name"] not in self.registered:
-            raise Refused(404, "unknown", {})
+            raise Rejected(404, "unknown", {})
         model = self.registered[fields["name"]]
         aliases = [{"alias": alias, "version": version} for alias, version in model["aliases"].items()]
         return {"registered_model": {"name": fields["name"], "tags": listed(model["tags"]), "aliases": aliases}}
@@ -229,7 +229,7 @@ class FakePlatform:
         origins.update({id: model["tags"]["platform.import.origin"] for id, model in self.models.items()})
         runs, models = list(self.runs.values()), list(self.models.values())
         for kind in (runs, models):
-            kind.sort(key=lambda one: one["tags"]["platform.import.origin"])
+            kind.sort(key=lambda item: item["tags"]["platform.import.origin"])
         files = {path: content.decode() for path, content in sorted(self.files.items())}
         text = json.dumps([self.experiments, runs, models, self.registered, files], sort_keys=True)
         for id, origin in origins.items():
@@ -247,22 +247,24 @@ class FakeSource:
         self.all_runs, self.all_models, self.all_registered = {}, {}, []
 
     def add_run(self, id, experiment="7", status="FINISHED", files=(), **data):
-        place = self.root / id
+        location = self.root / id
         for name in files:
-            (place / name).parent.mkdir(parents=True, exist_ok=True)
-            (place / name).write_text(name)
-        place.mkdir(exist_ok=True)
-        info = Thing(run_id=id, run_name="a", experiment_id=experiment, status=status, start_time=5, end_time=None)
-        info.user_id, info.artifact_uri, info.lifecycle_stage = "ann", str(place), "active"
+            (location / name).parent.mkdir(parents=True, exist_ok=True)
+            (location / name).write_text(name)
+        location.mkdir(exist_ok=True)
+        info = SimpleNamespace(
+            run_id=id, run_name="a", experiment_id=experiment, status=status, start_time=5, end_time=None
+        )
+        info.user_id, info.artifact_uri, info.lifecycle_stage = "ann", str(location), "active"
         info.end_time = 9 if status == "FINISHED" else None
-        data = Thing(**{"params": {}, "tags": {}, "metrics": {}, **data})
-        self.all_runs[id] = Thing(info=info, data=data, inputs=None, outputs=None)
+        data = SimpleNamespace(**{"params": {}, "tags": {}, "metrics": {}, **data})
+        self.all_runs[id] = SimpleNamespace(info=info, data=data, inputs=None, outputs=None)
         return self.all_runs[id]
 
     def experiments(self):
         return [
-            Thing(name="Default", experiment_id="0", tags={}),
-            Thing(name="churn", experiment_id="7", tags={"a": "b"}),
+            SimpleNamespace(name="Default", experiment_id="0", tags={}),
+            SimpleNamespace(name="churn", experiment_id="7", tags={"a": "b"}),
         ]
 
     def runs(self, experiment):
@@ -273,7 +275,7 @@ class FakeSource:
 
     def history(self, run, key):
         return [
-            Thing(key=key, step=step, timestamp=step, value=value)
+            SimpleNamespace(key=key, step=step, timestamp=step, value=value)
             for step, value in self.all_runs[run].data.metrics[key]
         ]
 
@@ -297,10 +299,10 @@ class FakeSource:
 
     def folder(self, uri):
         def entries(path):
-            place = os.path.join(uri, path or "")
-            for name in sorted(os.listdir(place)):
-                whole = os.path.join(place, name)
+            location = os.path.join(uri, path or "")
+            for name in sorted(os.listdir(location)):
+                whole = os.path.join(location, name)
                 size = None if os.path.isdir(whole) else os.path.getsize(whole)
-                yield Thing(path=os.path.relpath(whole, uri), is_dir=size is None, file_size=size)
+                yield SimpleNamespace(path=os.path.relpath(whole, uri), is_dir=size is None, file_size=size)
 
-        return Thing(artifact_dir=uri, list_artifacts=entries)
+        return SimpleNamespace(artifact_dir=uri, list_artifacts=entries)

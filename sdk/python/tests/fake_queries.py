@@ -19,7 +19,7 @@ COMPARISONS = {
 KNOWN = {"where", "sort", "limit", "after", "details"}
 
 
-class Refused(Exception):
+class Rejected(Exception):
     """A question that the real store does not answer either."""
 
 
@@ -44,55 +44,55 @@ def run(store, identity):
                 latest = view["metrics"].setdefault(record["keys"][index], {"count": 0})
                 latest.update(step=step, value=value, count=latest["count"] + 1)
         elif kind == "artifact":
-            view["artifacts"] = [one for one in view["artifacts"] if one["path"] != record["path"]]
+            view["artifacts"] = [item for item in view["artifacts"] if item["path"] != record["path"]]
             view["artifacts"].append({name: record[name] for name in ("path", "sha256", "size_bytes")})
         elif kind == "close":
             view.update(status=record["status"], ended_us=record["ended_us"])
             view.update({"error": record["error"]} if record["error"] else {})
-    view["models"] = [one for versions in store.models.values() for one in versions if one["run"] == identity]
-    view["artifacts"].sort(key=lambda one: one["path"])
+    view["models"] = [item for versions in store.models.values() for item in versions if item["run"] == identity]
+    view["artifacts"].sort(key=lambda item: item["path"])
     return view
 
 
-def series(store, identity, asked):
+def series(store, identity, requested):
     """The values of a metric, thinned out."""
     points = []
     for record in store.records(identity, "points"):
         for index, step, time_us, value in record["points"]:
-            if record["keys"][index] == asked["key"]:
+            if record["keys"][index] == requested["key"]:
                 points.append({"step": step, "time_us": time_us, "value": value})
-    most = int(asked.get("max_points", 1000))
-    if not 2 <= most <= 100_000:
-        raise Refused(f"max_points={most}")
-    every = -(-len(points) // most)
-    return {"key": asked["key"], "count": len(points), "points": points[:: every or 1]}
+    limit = int(requested.get("max_points", 1000))
+    if not 2 <= limit <= 100_000:
+        raise Rejected(f"max_points={limit}")
+    every = -(-len(points) // limit)
+    return {"key": requested["key"], "count": len(points), "points": points[:: every or 1]}
 
 
-def page(store, asked):
+def page(store, requested):
     """A page of runs."""
-    if asked.keys() - KNOWN:
-        raise Refused(f"unknown parameters {sorted(asked.keys() - KNOWN)}")
-    limit = int(asked.get("limit", 50))
+    if requested.keys() - KNOWN:
+        raise Rejected(f"unknown parameters {sorted(requested.keys() - KNOWN)}")
+    limit = int(requested.get("limit", 50))
     if not 1 <= limit <= 1000:
-        raise Refused(f"limit={limit}")
+        raise Rejected(f"limit={limit}")
     found = [run(store, identity) for identity in store.runs()]
     found.sort(key=lambda view: view["started_us"], reverse=True)
-    for condition in re.split(r"\s+and\s+", asked["where"]) if "where" in asked else ():
+    for condition in re.split(r"\s+and\s+", requested["where"]) if "where" in requested else ():
         parts = re.fullmatch(r"([\w./]+)\s*(=|!=|<=|>=|<|>)\s*('[^']*'|[-\d.e]+)", condition)
         if not parts:
-            raise Refused(f"where={condition!r} is not understood")
+            raise Rejected(f"where={condition!r} is not understood")
         name, sign, value = parts.groups()
         value = value[1:-1] if value.startswith("'") else float(value)
         found = [view for view in found if _field(view, name) is not None]
         found = [view for view in found if COMPARISONS[sign](_field(view, name), value)]
-    for order in reversed(asked["sort"].split(",")) if "sort" in asked else ():
+    for order in reversed(requested["sort"].split(",")) if "sort" in requested else ():
         name, _, direction = order.strip().partition(" ")
         known = [view for view in found if _field(view, name) is not None]
         known.sort(key=lambda view: _field(view, name), reverse=direction == "desc")
         found = known + [view for view in found if _field(view, name) is None]
-    first = int(asked["after"].removeprefix("page-")) if "after" in asked else 0
+    first = int(requested["after"].removeprefix("page-")) if "after" in requested else 0
     shown = [{**view, "artifacts": [], "models": []} for view in found[first : first + limit]]
-    if asked.get("details") != "true":
+    if requested.get("details") != "true":
         shown = [{**view, "params": {}, "metrics": {}} for view in shown]
     following = {"next": f"page-{first + limit}"} if first + limit < len(found) else {}
     return {"runs": shown, **following}

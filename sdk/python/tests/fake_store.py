@@ -27,7 +27,7 @@ class Store:
         self.deployed = []  # what was asked for
         # The answers to it and to each look after it: the last is given again, None cuts the connection.
         self.releases = []
-        self.drop_answers = 0  # take the lines, then cut the connection
+        self.drop_responses = 0  # take the lines, then cut the connection
         self.cut_before = 0  # cut the connection before taking them
         self.fail = 0  # answer 500
         self.delay = threading.Event()  # set: let calls pass
@@ -37,7 +37,7 @@ class Store:
         self.user = "ada"  # whose token it is
         self.users = {}  # who has recorded a run, where that is somebody else
         self.logs = {}
-        self.asked = []  # what was read, in order
+        self.queries = []  # what was read, in order
         self.posts = 0
         self.changed = threading.Condition()
         store = self
@@ -49,7 +49,7 @@ class Store:
             def log_message(self, *arguments):
                 pass
 
-            def answer(self, status, body=b"", length=None):
+            def respond(self, status, body=b"", length=None):
                 if not isinstance(body, bytes):
                     body = json.dumps(body).encode()
                 self.send_response(status)
@@ -63,7 +63,7 @@ class Store:
                 body = self.rfile.read(length)
                 store.delay.wait(600)
                 if self.headers.get("Authorization") != "Bearer " + TOKEN:
-                    return self.answer(401, {"code": "unauthenticated", "message": "unknown token"})
+                    return self.respond(401, {"code": "unauthenticated", "message": "unknown token"})
                 path, _, query = self.path.partition("?")
                 blob = re.fullmatch(r"/v1/blobs/([0-9a-f]{64})", path)
                 if blob:
@@ -73,45 +73,45 @@ class Store:
                     return self.journal(journal.group(1), urllib.parse.parse_qs(query)["writer"][0], body)
                 model = re.fullmatch(r"/v1/models/([^/]+)", path)
                 if model and model.group(1) in store.models:
-                    return self.answer(200, {"name": model.group(1), "versions": store.models[model.group(1)]})
+                    return self.respond(200, {"name": model.group(1), "versions": store.models[model.group(1)]})
                 if path.startswith("/v1/deployments"):
                     return self.deployment(body)
                 if self.command == "GET":
-                    asked = dict(urllib.parse.parse_qsl(query, strict_parsing=bool(query)))
-                    return self.read(path, asked)
-                self.answer(404, {"code": "not-found", "message": path})
+                    queries = dict(urllib.parse.parse_qsl(query, strict_parsing=bool(query)))
+                    return self.read(path, queries)
+                self.respond(404, {"code": "not-found", "message": path})
 
             do_GET = do_HEAD = do_PUT = do_POST = handle_one
 
-            def read(self, path, asked):
-                store.asked.append((path, asked))
+            def read(self, path, queries):
+                store.queries.append((path, queries))
                 parts = path.split("/")[2:]
                 found = None
                 try:
                     if parts == ["whoami"]:
                         found = {"user": store.user}
                     elif parts == ["tracking"]:
-                        found = fake_queries.page(store, asked)
+                        found = fake_queries.page(store, queries)
                     elif parts[0] == "tracking" and len(parts) == 2:
                         found = fake_queries.run(store, parts[1])
                     elif parts[0] == "tracking" and parts[2:] == ["metrics"]:
-                        found = fake_queries.series(store, parts[1], asked)
+                        found = fake_queries.series(store, parts[1], queries)
                     elif parts[0] == "runs" and parts[2:] == ["logs"]:
                         found = store.logs.get(parts[1])
-                except fake_queries.Refused as refusal:
-                    return self.answer(400, {"code": "invalid", "message": str(refusal), "allowed": "what is known"})
+                except fake_queries.Rejected as rejection:
+                    return self.respond(400, {"code": "invalid", "message": str(rejection), "allowed": "what is known"})
                 if found is None:
-                    return self.answer(404, {"code": "not-found", "message": f"{path} does not exist"})
-                return self.answer(200, found)
+                    return self.respond(404, {"code": "not-found", "message": f"{path} does not exist"})
+                return self.respond(200, found)
 
             def blob(self, address, body):
                 if self.command == "PUT":
                     if hashlib.sha256(body).hexdigest() != address:
-                        return self.answer(400, {"code": "invalid", "message": "hash differs"})
+                        return self.respond(400, {"code": "invalid", "message": "hash differs"})
                     store.blobs[address] = body
-                    return self.answer(200, {})
+                    return self.respond(200, {})
                 found = store.blobs.get(address)
-                self.answer(200 if found is not None else 404, found or b"")
+                self.respond(200 if found is not None else 404, found or b"")
 
             def deployment(self, body):
                 if self.command == "POST":
@@ -121,10 +121,10 @@ class Store:
                     self.close_connection = True
                     return None
                 if "code" in release:
-                    return self.answer(422, release)
+                    return self.respond(422, release)
                 # A newer one is always there: only the version that was asked for counts.
                 newer = {"version": release["version"] + 1, "state": "failed", "settled": True, "detail": "another"}
-                self.answer(200, {"model": "churn", "releases": [newer, release]})
+                self.respond(200, {"model": "churn", "releases": [newer, release]})
 
             def journal(self, run, writer, body):
                 with store.changed:
@@ -134,12 +134,12 @@ class Store:
                         self.close_connection = True
                         return None
                     if run in store.foreign:
-                        return self.answer(403, {"code": "forbidden", "message": f"{run} is ada's"})
+                        return self.respond(403, {"code": "forbidden", "message": f"{run} is ada's"})
                     if run in store.hidden:
-                        return self.answer(404, {"code": "not-found", "message": f"{run} does not exist"})
+                        return self.respond(404, {"code": "not-found", "message": f"{run} does not exist"})
                     if store.fail > 0:
                         store.fail -= 1
-                        return self.answer(500, {"code": "internal", "message": "out of luck"})
+                        return self.respond(500, {"code": "internal", "message": "out of luck"})
                     assert len(body) <= 4 * 1024 * 1024 and body.endswith(b"\n")
                     lines = [json.loads(line, parse_constant=_no_constant) for line in body.splitlines()]
                     lines = [
@@ -150,7 +150,7 @@ class Store:
                     taken = store.writers.setdefault((run, writer), [])
                     if lines[0]["s"] > len(taken) + 1:
                         message = f"first sequence is {lines[0]['s']}, the watermark is {len(taken)}"
-                        return self.answer(409, {"code": "conflict", "message": message})
+                        return self.respond(409, {"code": "conflict", "message": message})
                     results = []
                     for record in lines:
                         if record["s"] <= len(taken):
@@ -158,13 +158,13 @@ class Store:
                         assert record["s"] == len(taken) + 1, "a gap"
                         taken.append(record)
                         results += store.take(run, record)
-                    answer = {"watermark": len(taken), "results": results}
+                    response = {"watermark": len(taken), "results": results}
                     store.changed.notify_all()
-                    if store.drop_answers > 0:
-                        store.drop_answers -= 1
+                    if store.drop_responses > 0:
+                        store.drop_responses -= 1
                         self.close_connection = True
                         return None
-                self.answer(200, answer)
+                self.respond(200, response)
 
         self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.server.daemon_threads = True

@@ -17,7 +17,7 @@ from conftest import PACKAGE
 
 from engineersofai_platform._models import saving
 
-PATIENCE_SECONDS = 180
+TIMEOUT_SECONDS = 180
 
 
 class Server:
@@ -43,9 +43,9 @@ class Server:
     def connect(self):
         """A connection of its own."""
         if self.path is None:
-            return socket.create_connection(("127.0.0.1", self.port), PATIENCE_SECONDS)
+            return socket.create_connection(("127.0.0.1", self.port), TIMEOUT_SECONDS)
         connection = socket.socket(socket.AF_UNIX)
-        connection.settimeout(PATIENCE_SECONDS)
+        connection.settimeout(TIMEOUT_SECONDS)
         try:
             connection.connect(self.path)
         except OSError:
@@ -53,7 +53,7 @@ class Server:
             raise
         return connection
 
-    def ask(self, path, body=None, headers=None, method=None):
+    def request(self, path, body=None, headers=None, method=None):
         """Status, JSON or text, and headers of the answer."""
         content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         connection = http.client.HTTPConnection("localhost")
@@ -61,17 +61,17 @@ class Server:
         with contextlib.closing(connection):
             method = method or ("GET" if content is None else "POST")
             connection.request(method, path, content, headers or {})
-            answer = connection.getresponse()
-            status, text, told = answer.status, answer.read().decode(), answer.headers
+            response = connection.getresponse()
+            status, text, response_headers = response.status, response.read().decode(), response.headers
         with contextlib.suppress(ValueError):
-            return status, json.loads(text), told
-        return status, text, told
+            return status, json.loads(text), response_headers
+        return status, text, response_headers
 
     def wait_until(self, status, path="/v2/health/ready"):
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline and self.process.poll() is None:
             with contextlib.suppress(OSError):
-                if self.ask(path)[0] == status:
+                if self.request(path)[0] == status:
                     return self
             time.sleep(0.02)
         self.process.kill()
@@ -85,17 +85,17 @@ class Server:
 
     def end(self):
         """Exit code and what was said."""
-        _, said = self.process.communicate(timeout=PATIENCE_SECONDS)
-        return self.process.returncode, said
+        _, output = self.process.communicate(timeout=TIMEOUT_SECONDS)
+        return self.process.returncode, output
 
 
 def registered(folder, model, **options):
     """The folder of a model, as a registration leaves it in the store."""
     saved = saving.save(model, "churn", str(folder / "files"), run="run-1", **options)
-    return laid_out(folder, saved.files)
+    return assemble_model_folder(folder, saved.files)
 
 
-def laid_out(folder, files):
+def assemble_model_folder(folder, files):
     """The folder of a model whose files are there by their hashes."""
     for file in files:
         path = folder / "model" / file["path"]

@@ -5,16 +5,16 @@ from __future__ import annotations
 import io
 import json
 import os
-from types import SimpleNamespace as Thing
+from types import SimpleNamespace
 
 import pytest
-from fake_mlflow import Cut, FakePlatform, FakeSource
+from fake_mlflow import FakePlatform, FakeSource, Interrupted
 
 from engineersofai_platform._errors import PlatformError
 from engineersofai_platform._import import batch, runs, target
 from engineersofai_platform._import.command import Import
 from engineersofai_platform._import.count import compared
-from engineersofai_platform._import.progress import Tally
+from engineersofai_platform._import.progress import Progress
 from engineersofai_platform._import.source import Source, check
 
 PARENT, CHILD, GONE = "a" * 32, "b" * 32, "c" * 32
@@ -33,38 +33,48 @@ def source(tmp_path):
         metrics={"loss": loss, "accuracy": [(1, 0.5)]},
         tags={"mlflow.parentRunId": PARENT, "note": PARENT, "mlflow.runName": "a"},
     )
-    child.outputs = Thing(model_outputs=[Thing(model_id=MODEL, step=0)])
-    child.inputs = Thing(dataset_inputs=[Thing(dataset=Thing(name="d", digest="1"), tags=[])], model_inputs=[])
+    child.outputs = SimpleNamespace(model_outputs=[SimpleNamespace(model_id=MODEL, step=0)])
+    child.inputs = SimpleNamespace(
+        dataset_inputs=[SimpleNamespace(dataset=SimpleNamespace(name="d", digest="1"), tags=[])], model_inputs=[]
+    )
     source.add_run(PARENT, experiment="0")
-    metric = Thing(key="accuracy", timestamp=1, step=1, value=0.5, run_id=CHILD, dataset_name=None, dataset_digest=None)
+    metric = SimpleNamespace(
+        key="accuracy", timestamp=1, step=1, value=0.5, run_id=CHILD, dataset_name=None, dataset_digest=None
+    )
     (tmp_path / MODEL).mkdir()
     (tmp_path / MODEL / "MLmodel").write_text("flavors:")
-    model = Thing(model_id=MODEL, name="model", experiment_id="7", source_run_id=CHILD, model_type="", status="READY")
+    model = SimpleNamespace(
+        model_id=MODEL, name="model", experiment_id="7", source_run_id=CHILD, model_type="", status="READY"
+    )
     model.artifact_location, model.metrics, model.tags, model.params = str(tmp_path / MODEL), [metric], {}, {"C": "1"}
     source.all_models[MODEL] = model
     versions = [
-        Thing(version="1", source=f"runs:/{CHILD}/odd", run_id=CHILD, model_id=None, current_stage="Production"),
-        Thing(version=3, source=f"models:/{MODEL}", run_id=CHILD, model_id=MODEL, current_stage="None"),
-        Thing(version="4", source="s3://bucket/x", run_id=GONE, model_id=None, current_stage=None),
+        SimpleNamespace(
+            version="1", source=f"runs:/{CHILD}/odd", run_id=CHILD, model_id=None, current_stage="Production"
+        ),
+        SimpleNamespace(version=3, source=f"models:/{MODEL}", run_id=CHILD, model_id=MODEL, current_stage="None"),
+        SimpleNamespace(version="4", source="s3://bucket/x", run_id=GONE, model_id=None, current_stage=None),
     ]
     for version in versions:
         version.name, version.creation_timestamp, version.tags = "churn", 5, {"ok": "yes"}
         version.description = version.run_link = None
     (tmp_path / "churn-4").mkdir()
     (tmp_path / "churn-4" / "model.pkl").write_text("model")
-    registered = Thing(name="churn", creation_timestamp=4, tags={}, description="who leaves", aliases={"best": "3"})
+    registered = SimpleNamespace(
+        name="churn", creation_timestamp=4, tags={}, description="who leaves", aliases={"best": "3"}
+    )
     source.all_registered = [(registered, versions)]
     return source
 
 
 def start(source, platform, monkeypatch):
-    monkeypatch.setattr(target, "Client", lambda server, answer_seconds: platform)
+    monkeypatch.setattr(target, "Client", lambda server, timeout_seconds: platform)
     monkeypatch.setattr(target.time, "sleep", lambda seconds: None)
     # So that a few values take several calls.
-    monkeypatch.setattr(batch, "MOST_METRICS", 20)
-    monkeypatch.setattr(runs, "_SENT_AGAIN", 20)
-    tally = Tally(io.StringIO())
-    work = Import(source, target.Platform(Thing(url="http://platform"), tally), tally)
+    monkeypatch.setattr(batch, "MAX_METRICS", 20)
+    monkeypatch.setattr(runs, "_RESENT_POINTS", 20)
+    progress = Progress(io.StringIO())
+    work = Import(source, target.Platform(SimpleNamespace(url="http://platform"), progress), progress)
     work.copy()
     return work
 
@@ -72,7 +82,7 @@ def start(source, platform, monkeypatch):
 def test_what_runs_and_models_name_is_what_they_have_become(source, monkeypatch):
     platform = FakePlatform()
     work = start(source, platform, monkeypatch)
-    assert work.tally.reasons == []
+    assert work.progress.reasons == []
     assert all(here == there for _, here, there in compared(work.counts, work.platform))
     by_origin = {run["tags"]["platform.import.origin"]: (id, run) for id, run in platform.runs.items()}
     (parent, _), (child, run) = by_origin[PARENT], by_origin[CHILD]
@@ -82,7 +92,7 @@ def test_what_runs_and_models_name_is_what_they_have_become(source, monkeypatch)
     assert run["info"]["status"] == "FINISHED" and run["info"]["end_time"] == 9
     assert len(run["points"]) == 51 and run["points"][3]["value"] == "NaN"
     assert platform.files[f"1/{child}/artifacts/odd/50% größe#1.txt"].decode() == "odd/50% größe#1.txt"
-    model = next(id for id, one in platform.models.items() if one["tags"]["platform.import.origin"] == MODEL)
+    model = next(id for id, item in platform.models.items() if item["tags"]["platform.import.origin"] == MODEL)
     assert platform.models[model]["info"]["source_run_id"] == child
     assert [point["key"] for point in platform.models[model]["metrics"]] == ["accuracy"]
     assert {"model_id": model, "step": 0} in run["inputs"]
@@ -101,24 +111,24 @@ def test_an_import_that_is_cut_at_any_call_ends_as_one_that_is_not(source, monke
     start(source, whole, monkeypatch)
     content, calls = whole.content(), whole.calls
     assert calls > 40
-    for cut_at in [sign * call for call in range(1, calls + 1) for sign in (1, -1)]:
+    for interrupt_at in [sign * call for call in range(1, calls + 1) for sign in (1, -1)]:
         platform = FakePlatform()
-        platform.cut_at = cut_at
+        platform.interrupt_at = interrupt_at
         try:
             start(source, platform, monkeypatch)
-        except Cut:
+        except Interrupted:
             pass
-        platform.cut_at = None
+        platform.interrupt_at = None
         work = start(source, platform, monkeypatch)
-        assert platform.content() == content, f"cut at call {cut_at}"
-        assert work.tally.reasons == []
+        assert platform.content() == content, f"cut at call {interrupt_at}"
+        assert work.progress.reasons == []
 
 
 def test_an_answer_that_is_lost_creates_nothing_twice(source, monkeypatch):
     whole = FakePlatform()
     start(source, whole, monkeypatch)
     platform = FakePlatform()
-    platform.lost_answers = set(range(2, 4 * whole.calls, 3))
+    platform.lost_responses = set(range(2, 4 * whole.calls, 3))
     start(source, platform, monkeypatch)
     assert platform.content() == whole.content()
 
@@ -127,16 +137,16 @@ def test_what_is_whole_is_passed_over_and_runs_that_went_on_are_completed(source
     platform = FakePlatform()
     run = source.add_run("e" * 32, status="RUNNING", metrics={"x": [(0, 1.0)]}, files=["checkpoint"])
     start(source, platform, monkeypatch)
-    assert start(source, platform, monkeypatch).tally.passed_over == 2
+    assert start(source, platform, monkeypatch).progress.skipped == 2
     run.info.status, run.info.end_time = "FINISHED", 99
     run.data.metrics["x"].append((1, 2.0))
     # As large as the one before.
     (source.root / run.info.run_id / "checkpoint").write_text("CHECKPOINT")
-    assert start(source, platform, monkeypatch).tally.passed_over == 2
-    there = next(one for one in platform.runs.values() if one["tags"]["platform.import.origin"] == run.info.run_id)
+    assert start(source, platform, monkeypatch).progress.skipped == 2
+    there = next(item for item in platform.runs.values() if item["tags"]["platform.import.origin"] == run.info.run_id)
     assert [point["value"] for point in there["points"]] == [1.0, 2.0]
     assert b"CHECKPOINT" in platform.files.values() and b"checkpoint" not in platform.files.values()
-    assert start(source, platform, monkeypatch).tally.passed_over == 3
+    assert start(source, platform, monkeypatch).progress.skipped == 3
 
 
 def test_what_the_platform_refuses_is_named_and_takes_nothing_with_it(source, monkeypatch):
@@ -145,9 +155,9 @@ def test_what_the_platform_refuses_is_named_and_takes_nothing_with_it(source, mo
     source.add_run("1" * 32, tags={"mlflow.parentRunId": "2" * 32})
     source.add_run("2" * 32).info.run_name = "refused"
     work = start(source, platform, monkeypatch)
-    reasons = " ".join(work.tally.reasons)
+    reasons = " ".join(work.progress.reasons)
     assert "'b*' in its params" in reasons and f"run refused ({'2' * 32}): run_name" in reasons
-    there = next(one for one in platform.runs.values() if one["tags"]["platform.import.origin"] == "e" * 32)
+    there = next(item for item in platform.runs.values() if item["tags"]["platform.import.origin"] == "e" * 32)
     assert there["params"] == {"a": "1", "c": "3"}
     rows = {kind: (here, there) for kind, here, there in compared(work.counts, work.platform)}
     assert rows["runs"][0] == 5 and rows["runs"][1] < 5
@@ -156,12 +166,12 @@ def test_what_the_platform_refuses_is_named_and_takes_nothing_with_it(source, mo
 def test_sources_that_are_not_there_are_refused_and_not_created(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "project" / "mlruns").mkdir(parents=True)
-    for given, said in [
+    for given, output in [
         ("./mlruns", "there is no folder"),
         ("sqlite:///mlflow.db", "does not exist"),
         ("project", "did you mean project/mlruns"),
     ]:
-        with pytest.raises(PlatformError, match=said):
+        with pytest.raises(PlatformError, match=output):
             check(given)
     assert [path.name for path in tmp_path.iterdir()] == ["project"]
 

@@ -38,12 +38,12 @@ def notebook(folder, *sources, kernel="python3"):
         {
             "cell_type": "code",
             "execution_count": None,
-            "id": f"c{place}",
+            "id": f"c{index}",
             "metadata": {},
             "outputs": [],
             "source": source,
         }
-        for place, source in enumerate(sources)
+        for index, source in enumerate(sources)
     ]
     metadata = {"kernelspec": {"name": kernel, "display_name": "Python", "language": "python"}}
     path = folder / "train.ipynb"
@@ -68,8 +68,8 @@ def test_a_notebook_runs_as_it_is_and_is_kept(script):
     spool = script.folder / "spool"
     result = script.module("engineersofai_platform.notebook", "train.ipynb", PLATFORM_SPOOL=spool, **PLATFORM)
     assert result.returncode == 0, result.stderr
-    for told in ("[1/2] import", "hello run-5", "[2/2] done", "42", "train.executed.ipynb"):
-        assert told in result.stdout
+    for message in ("[1/2] import", "hello run-5", "[2/2] done", "42", "train.executed.ipynb"):
+        assert message in result.stdout
     executed = json.loads((script.folder / "train.executed.ipynb").read_text())
     assert executed["cells"][1]["outputs"][0]["data"]["text/plain"] == ["42"]
     kinds = sorted(record["k"] for record in journal(spool))

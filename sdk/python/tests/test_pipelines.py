@@ -62,11 +62,11 @@ def test_without_a_platform_a_pipeline_is_ordinary_python(script):
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "message"),
     [({"gpu": 1}, "no option 'gpu'"), ({"gpus": 1.5}, "a fraction of one GPU"), ({"memory": 16}, '"16G"')],
 )
-def test_a_wrong_option_of_a_step_is_refused_where_it_is_written(options, words):
-    with pytest.raises(platform.PlatformError, match=words):
+def test_a_wrong_option_of_a_step_is_refused_where_it_is_written(options, message):
+    with pytest.raises(platform.PlatformError, match=message):
         platform.step(**options)
 
 
@@ -175,7 +175,9 @@ def test_a_transformers_model_keeps_its_dtype_mode_and_frozen_weights(tmp_path):
     model.embeddings.requires_grad_(False).eval()
 
     def state(model):
-        return [one.training for one in model.modules()], [(one.dtype, one.requires_grad) for one in model.parameters()]
+        return [item.training for item in model.modules()], [
+            (item.dtype, item.requires_grad) for item in model.parameters()
+        ]
 
     assert state(round_trip(model, tmp_path)[0]) == state(model)
 
@@ -365,9 +367,9 @@ def test_data_is_known_by_its_content_wherever_it_is(tmp_path):
         first = found("1,2")
         assert found("1,2") == first
         assert not set(found("1,3")) & set(first)
-        with pytest.raises(platform.PlatformError) as refused:
+        with pytest.raises(platform.PlatformError) as rejected:
             fingerprints.fingerprint(url + "x?signature=secret")
-        assert "secret" not in str(refused.value)
+        assert "secret" not in str(rejected.value)
     finally:
         server.shutdown()
     assert not any(map(fingerprints.names_data, ["", "/", "..", "adam", "a\0"]))

@@ -18,8 +18,8 @@ def test_a_run_reads_what_it_has_asked_for_and_nothing_beside_it(script, tmp_pat
     (folder / "HF_TOKEN").write_bytes(b"hf_1\r\n")
     (tmp_path / "OTHER").write_text("not yours")
     code = ASK.replace("sys.argv[1:]", "['HF_TOKEN', 'S3_KEY', '../OTHER']")
-    told = script(code, PLATFORM_SECRETS=str(folder), S3_KEY="from outside")[0].splitlines()
-    assert told == [
+    message = script(code, PLATFORM_SECRETS=str(folder), S3_KEY="from outside")[0].splitlines()
+    assert message == [
         "'hf_1\\r\\n'",
         "this run did not request the secret 'S3_KEY'; it has HF_TOKEN: add `--secret S3_KEY`",
         "this run did not request the secret '../OTHER'; it has HF_TOKEN: add `--secret ../OTHER`",
@@ -28,6 +28,6 @@ def test_a_run_reads_what_it_has_asked_for_and_nothing_beside_it(script, tmp_pat
 
 def test_without_the_platform_a_secret_is_the_variable_of_its_name(script):
     code = ASK.replace("sys.argv[1:]", "['HF_TOKEN', 'S3_KEY']")
-    told = script(code, HF_TOKEN="hf_2")[0].splitlines()
-    assert told[0] == "'hf_2'"
-    assert "platform run --secret S3_KEY" in told[1]
+    message = script(code, HF_TOKEN="hf_2")[0].splitlines()
+    assert message[0] == "'hf_2'"
+    assert "platform run --secret S3_KEY" in message[1]

@@ -23,8 +23,8 @@ def test_the_parameters_of_a_sweep_are_kept_with_the_run_and_the_scripts_own_win
             pass
         """
     script(code, **online, PLATFORM_SWEEP=SWEPT, PLATFORM_RUN_ID="run-7")
-    kept = [record["params"] for record in store.records(kind="params")]
-    assert kept == [{"depth": 3, "kind": "svm", "lr": 0.01}, {"lr": 0.5, "width": 8}]
+    retained = [record["params"] for record in store.records(kind="params")]
+    assert retained == [{"depth": 3, "kind": "svm", "lr": 0.01}, {"lr": 0.5, "width": 8}]
 
 
 def test_what_cannot_be_swept_is_said_with_what_can(script):
@@ -47,8 +47,8 @@ def test_what_cannot_be_swept_is_said_with_what_can(script):
         except platform.PlatformError as error:
             print(error)
         """
-    told = script(code, PLATFORM_BINARY="/nowhere/platform")[0].splitlines()
-    assert told == [
+    message = script(code, PLATFORM_BINARY="/nowhere/platform")[0].splitlines()
+    assert message == [
         'a sweep needs parameters; pass a mapping such as {"lr": [0.1, 0.01]}',
         "parameter 'lr' has no values; expected at least one",
         "value 'a,b' of parameter 'lr' cannot be swept; values must not be empty or contain ',' or '..'",

@@ -11,7 +11,7 @@ from engineersofai_platform._models import drift_reference, signatures
 from engineersofai_platform.server.api import csv_rows
 from engineersofai_platform.server.monitoring.drift_columns import input_columns
 from engineersofai_platform.server.schema import inputs
-from engineersofai_platform.server.schema.columns import Refused
+from engineersofai_platform.server.schema.columns import InvalidRequest
 from engineersofai_platform.tables import TableError, read_csv
 
 
@@ -104,8 +104,8 @@ def test_damaged_files_are_rejected(tmp_path, content, message):
 def test_every_decision_is_printed(tmp_path, capsys):
     read_csv(write(tmp_path, {"n": ["1,234.50", "#DIV/0!"], "y": ["None", ""]}), required=["y"])
     printed = capsys.readouterr().out
-    for words in ("'1,234.50' is read as 1234.5", "1 '#DIV/0!'", "kept 'None'", "without y: 1, first in line 3"):
-        assert words in printed
+    for message in ("'1,234.50' is read as 1234.5", "1 '#DIV/0!'", "kept 'None'", "without y: 1, first in line 3"):
+        assert message in printed
 
 
 def test_a_served_model_reads_requests_like_its_training_file(tmp_path):
@@ -132,14 +132,14 @@ def test_a_served_model_reads_requests_like_its_training_file(tmp_path):
         header, *lines = path.read_bytes().splitlines(keepends=True)
         for at, line in enumerate(lines):
             record = {name: column[at] for name, column in cells.items()}
-            answer = server.ask("/predict", header + line, as_csv)[1]
+            answer = server.request("/predict", header + line, as_csv)[1]
             assert answer["predictions"] == [labels[at]] and "ignored columns: y" in answer["notes"]
             spellings = [record["day"], f"{days[at]:%d.%m.%Y}", int(f"{days[at]:%Y%m%d}")]
-            answer = server.ask("/predict", [{**record, "day": day} for day in spellings])[1]
+            answer = server.request("/predict", [{**record, "day": day} for day in spellings])[1]
             assert answer["predictions"] == [labels[at]] * 3
-        assert server.ask("/labels", path.read_bytes(), as_csv)[1]["accuracy"] == 1
-        assert "must be a date" in server.ask("/predict", [{**record, "day": "soon"}])[1]["error"]
-        assert "1.234 or 1234" in server.ask("/predict", b"amount,day,zip\n1.234,,1067", as_csv)[1]["error"]
+        assert server.request("/labels", path.read_bytes(), as_csv)[1]["accuracy"] == 1
+        assert "must be a date" in server.request("/predict", [{**record, "day": "soon"}])[1]["error"]
+        assert "1.234 or 1234" in server.request("/predict", b"amount,day,zip\n1.234,,1067", as_csv)[1]["error"]
     finally:
         server.process.kill()
         server.end()
@@ -151,7 +151,7 @@ def test_requests_to_models_without_column_names():
     assert csv_rows.read(b"a,label,b\n1,x,2\n", array, label="")[:2] == ([[1, 2]], ["x"])
     ids = {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}}
     assert csv_rows.read(b"user,item\n007,1\n", ids, ["user"]).rows == ["007"]
-    with pytest.raises(Refused, match="--input-column"):
+    with pytest.raises(InvalidRequest, match="--input-column"):
         csv_rows.read(b"user,item\n007,1\n", ids)
 
 

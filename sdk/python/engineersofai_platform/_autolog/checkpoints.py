@@ -21,7 +21,7 @@ from typing import Any, Optional
 
 from .. import _runs, _settings
 from .._distributed import ranks, stopping
-from .._errors import say
+from .._errors import notify
 from .._runs import Run
 from .patching import guarded
 
@@ -36,7 +36,7 @@ def _platform_run() -> Iterator[Run]:
     if run is not None:
         yield run
         return
-    run = Run(_runs.engine_of_this_process(), identity, "", None, 0.0)
+    run = Run(_runs.get_engine(), identity, "", None, 0.0)
     try:
         yield run
     finally:
@@ -50,7 +50,7 @@ def _is_in(path: str, folder: str) -> bool:
 def _warn_if_restored(option: str) -> None:
     with _platform_run() as run:
         if run.latest_checkpoint() is not None:
-            say(f"a checkpoint was restored, but this training starts over; pass {option} to resume", once="resume")
+            notify(f"a checkpoint was restored, but this training starts over; pass {option} to resume", once="resume")
 
 
 class _Training:
@@ -68,7 +68,7 @@ class _Training:
         if self._is_active is None:
             self._is_active = ranks.all_announced("autolog")
             if not self._is_active:
-                say("checkpoints are not reported; call platform.autolog() on every rank", once="autolog ranks")
+                notify("checkpoints are not reported; call platform.autolog() on every rank", once="autolog ranks")
         return self._is_active
 
     def report(self, paths: list[str], step: int, local_rank: int) -> None:
@@ -166,7 +166,7 @@ def transformers_train(module: Any) -> Callable[..., Any]:
             # The Trainer would raise an error, so the same script could not serve the first attempt and later ones.
             arguments["resume_from_checkpoint"] = None
         if getattr(args, "save_only_model", False):
-            say("checkpoints are not reported: with save_only_model they lack the optimizer", once="save_only_model")
+            notify("checkpoints are not reported: with save_only_model they lack the optimizer", once="save_only_model")
             yield
             return
         if arguments.get("trial") is not None or (args.save_strategy == "no" and not resume):
@@ -261,7 +261,7 @@ class _LightningCheckpoints:
 
     def _save(self, trainer: Any) -> None:
         callbacks = _model_checkpoints(trainer)
-        last = next((one for one in callbacks if one.save_last and not one.save_weights_only), None)
+        last = next((item for item in callbacks if item.save_last and not item.save_weights_only), None)
         if last is None:
             path = os.path.join(callbacks[0].dirpath if callbacks else trainer.default_root_dir, "on-stop.ckpt")
         else:
@@ -301,7 +301,7 @@ def lightning_fit(module: Any, base: Any) -> Callable[..., Any]:
 
     class Checkpoints(_LightningCheckpoints, base):  # type: ignore[misc]
         def __reduce__(self) -> Any:
-            say('checkpoints of spawned processes are not reported; use strategy="ddp"', once="ddp_spawn")
+            notify('checkpoints of spawned processes are not reported; use strategy="ddp"', once="ddp_spawn")
             return base, ()
 
     @contextlib.contextmanager

@@ -8,7 +8,7 @@ import sys
 from types import FunctionType
 
 from . import checkpoints
-from .patching import change, guarded, watched
+from .patching import guarded, patch_attribute, with_logging
 from .runs import log_metric, log_params
 
 TYPE_CHECKING = False
@@ -43,42 +43,42 @@ def _number(value: Any) -> Optional[float]:
 def _patch_sklearn(module: Any) -> None:
     """Changes the estimators that are there, and those that come: most are only imported when they are used."""
     base = module.BaseEstimator
-    former = vars(base).get("__init_subclass__")
+    previous = vars(base).get("__init_subclass__")
 
     def __init_subclass__(cls: Any, /, **options: Any) -> None:
-        if former is not None:
-            former.__func__(cls, **options)
+        if previous is not None:
+            previous.__func__(cls, **options)
         else:
             super(base, cls).__init_subclass__(**options)
         guarded(_patch_estimator, cls)
 
-    change(base, "__init_subclass__", classmethod(__init_subclass__))
+    patch_attribute(base, "__init_subclass__", classmethod(__init_subclass__))
     known = base.__subclasses__()
     for kind in known:
         _patch_estimator(kind)
-        known += [one for one in kind.__subclasses__() if one not in known]
+        known += [item for item in kind.__subclasses__() if item not in known]
 
 
 def _patch_estimator(kind: Any) -> None:
     fit = vars(kind).get("fit")
     if isinstance(fit, FunctionType) and kind.__module__.partition(".")[0] in _LEARNERS:
-        change(kind, "fit", watched(fit, _about_estimator, finish=_finish_estimator))
+        patch_attribute(kind, "fit", with_logging(fit, _estimator_params, finish=_finish_estimator))
 
 
 def _inner(estimator: Any) -> list[Any]:
     """The models that it was given: those of a search or a vote, and not the trees that a forest makes itself."""
     given = estimator.get_params(deep=False)
-    named = [one for _, one in given.get("steps") or given.get("estimators") or []]
-    return [one for one in [*named, given.get("estimator")] if hasattr(one, "fit")]
+    named = [item for _, item in given.get("steps") or given.get("estimators") or []]
+    return [item for item in [*named, given.get("estimator")] if hasattr(item, "fit")]
 
 
 def _class_of(estimator: Any) -> str:
     """`SVC`, `Pipeline(StandardScaler, SVC)`, `GridSearchCV(SVC)`."""
-    names = [_class_of(one) for one in _inner(estimator)]
+    names = [_class_of(item) for item in _inner(estimator)]
     return type(estimator).__name__ + (f"({', '.join(names)})" if names else "")
 
 
-def _about_estimator(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
+def _estimator_params(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
     estimator = arguments[0]
     if not hasattr(estimator, "predict") and not hasattr(estimator, "fit_predict"):
         # It only prepares data.
@@ -120,8 +120,8 @@ def _scored_rows(data: Any) -> Any:
     count = data.shape[0] if hasattr(data, "shape") else len(data)
     if count <= SCORED_ROWS:
         return data
-    places = sorted(random.Random(0).sample(range(count), SCORED_ROWS))
-    return sys.modules["sklearn.utils"]._safe_indexing(data.tocsr() if hasattr(data, "tocsr") else data, places)
+    indices = sorted(random.Random(0).sample(range(count), SCORED_ROWS))
+    return sys.modules["sklearn.utils"]._safe_indexing(data.tocsr() if hasattr(data, "tocsr") else data, indices)
 
 
 # XGBoost and LightGBM: their own `train`, which their estimators call, too.
@@ -130,7 +130,7 @@ def _scored_rows(data: Any) -> Any:
 def _patch_train(module: Any, callback: Callable[[Run], Any]) -> None:
     train = module.train
 
-    def about(arguments: Any, options: Any) -> dict[str, Any]:
+    def get_params(arguments: Any, options: Any) -> dict[str, Any]:
         params = arguments[0] if arguments else options.get("params")
         rounds = arguments[2] if len(arguments) > 2 else options.get("num_boost_round")
         known = _simple({**dict(params or {}), "num_boost_round": rounds})
@@ -139,17 +139,17 @@ def _patch_train(module: Any, callback: Callable[[Run], Any]) -> None:
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
         return {**options, "callbacks": [*(options.get("callbacks") or ()), callback(run)]}
 
-    changed = watched(train, about, prepare=prepare)
-    for name, one in list(sys.modules.items()):
+    changed = with_logging(train, get_params, prepare=prepare)
+    for name, item in list(sys.modules.items()):
         # Its own modules have imported the function by name.
-        if name.partition(".")[0] == module.__name__ and vars(one).get("train") is train:
-            change(one, "train", changed)
+        if name.partition(".")[0] == module.__name__ and vars(item).get("train") is train:
+            patch_attribute(item, "train", changed)
 
 
 def _patch_xgboost(module: Any) -> None:
     base: Any = module.callback.TrainingCallback
 
-    class Logged(base):  # type: ignore[misc]
+    class LoggingCallback(base):  # type: ignore[misc]
         """Logs what each round was evaluated with."""
 
         def __init__(self, run: Run) -> None:
@@ -165,7 +165,7 @@ def _patch_xgboost(module: Any) -> None:
             found = {f"{data}_{name}": _last(values) for data, of in evaluated.items() for name, values in of.items()}
             self._run.log_metrics(found, step=epoch)
 
-    _patch_train(module, Logged)
+    _patch_train(module, LoggingCallback)
 
 
 def _last(values: Any) -> Any:
@@ -176,7 +176,9 @@ def _last(values: Any) -> Any:
 def _patch_lightgbm(module: Any) -> None:
     def logged(run: Run) -> Any:
         def log(env: Any) -> None:
-            run.log_metrics({f"{one[0]}_{one[1]}": one[2] for one in env.evaluation_result_list or ()}, env.iteration)
+            run.log_metrics(
+                {f"{item[0]}_{item[1]}": item[2] for item in env.evaluation_result_list or ()}, env.iteration
+            )
 
         return lambda env: guarded(log, env)
 
@@ -200,14 +202,14 @@ def _patch_lightning(module: Any) -> None:
     callbacks: Any = sys.modules[module.__name__.partition(".trainer")[0] + ".callbacks"]
     base: Any = callbacks.Callback
 
-    class Logged(base):  # type: ignore[misc]
+    class LoggingCallback(base):  # type: ignore[misc]
         """Logs what the module logs: by step what it tells at every step, and the rest after each epoch."""
 
         def __init__(self, run: Run) -> None:
             super().__init__()
             self._run = run
-            self._of_steps: set[str] = set()
-            self._of_epochs = {"epoch"}
+            self._step_keys: set[str] = set()
+            self._epoch_keys = {"epoch"}
             self._logged: dict[str, tuple[int, float]] = {}
             self._seen: dict[str, Any] = {}
             self._epoch_metrics: dict[str, Any] = {}
@@ -219,22 +221,22 @@ def _patch_lightning(module: Any) -> None:
         def on_train_batch_end(self, trainer: Any, *_: Any) -> None:
             """After each batch; as often as the trainer itself logs."""
             if trainer.global_step % max(1, trainer.log_every_n_steps) == 0:
-                guarded(self._log, trainer, trainer.logged_metrics, self._of_epochs, self._of_steps)
+                guarded(self._log, trainer, trainer.logged_metrics, self._epoch_keys, self._step_keys)
 
         def on_validation_end(self, trainer: Any, *_: Any) -> None:
             """After the validation, which may come several times in an epoch."""
             if not trainer.sanity_checking:
-                guarded(self._log, trainer, trainer.callback_metrics, self._of_steps, self._of_epochs)
+                guarded(self._log, trainer, trainer.callback_metrics, self._step_keys, self._epoch_keys)
 
         def on_train_epoch_end(self, trainer: Any, *_: Any) -> None:
             """After each epoch, with what was gathered in it."""
             # Kept, because reading the property again could start a reduction that the other processes never join.
             self._epoch_metrics = trainer.callback_metrics
-            guarded(self._log, trainer, self._epoch_metrics, self._of_steps, self._of_epochs)
+            guarded(self._log, trainer, self._epoch_metrics, self._step_keys, self._epoch_keys)
 
         def on_train_epoch_start(self, trainer: Any, *_: Any) -> None:
             """Picks up what the module logged in its own `on_train_epoch_end`, which runs after ours."""
-            guarded(self._log, trainer, self._epoch_metrics, self._of_steps, self._of_epochs)
+            guarded(self._log, trainer, self._epoch_metrics, self._step_keys, self._epoch_keys)
 
         on_train_end = on_train_epoch_start
 
@@ -254,7 +256,7 @@ def _patch_lightning(module: Any) -> None:
             if new:
                 self._run.log_metrics(new, step=trainer.global_step)
 
-    def about(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
+    def get_params(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
         if not _is_first_process():
             return None
         trainer, model = arguments[0], arguments[1] if len(arguments) > 1 else options.get("model")
@@ -268,15 +270,15 @@ def _patch_lightning(module: Any) -> None:
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
         # One of an earlier training that has failed may still be there.
         finish(run, arguments, options)
-        arguments[0].callbacks.append(Logged(run))
+        arguments[0].callbacks.append(LoggingCallback(run))
         return options
 
     def finish(run: Run, arguments: Any, options: Any) -> None:
-        arguments[0].callbacks[:] = [one for one in arguments[0].callbacks if not isinstance(one, Logged)]
+        arguments[0].callbacks[:] = [item for item in arguments[0].callbacks if not isinstance(item, LoggingCallback)]
 
     fit = checkpoints.lightning_fit(module, base)
-    change(module.Trainer, "fit", watched(fit, about, prepare=prepare, finish=finish))
-    change(module.Trainer, "save_checkpoint", checkpoints.lightning_save(module))
+    patch_attribute(module.Trainer, "fit", with_logging(fit, get_params, prepare=prepare, finish=finish))
+    patch_attribute(module.Trainer, "save_checkpoint", checkpoints.lightning_save(module))
 
 
 # What is told of a training with Transformers, even where nobody has changed it.
@@ -286,7 +288,7 @@ _USUAL_ARGUMENTS = ("learning_rate", "num_train_epochs", "per_device_train_batch
 def _patch_transformers(module: Any) -> None:
     base: Any = module.TrainerCallback
 
-    class Logged(base):  # type: ignore[misc]
+    class LoggingCallback(base):  # type: ignore[misc]
         """Logs what the trainer logs."""
 
         def __init__(self, run: Run) -> None:
@@ -296,30 +298,30 @@ def _patch_transformers(module: Any) -> None:
             """Called by the trainer, as often as its arguments say."""
             guarded(lambda: self._run.log_metrics(_numbers(logs or {}, ("epoch",)), step=state.global_step))
 
-    def about(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
+    def get_params(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
         if not _is_first_process():
             return None
         given = arguments[0].args
         defaults = {name: field.default for name, field in type(given).__dataclass_fields__.items()}
-        told = {
+        output = {
             name: getattr(given, name)
             for name, default in defaults.items()
             if name in _USUAL_ARGUMENTS or getattr(given, name, default) != default
         }
         model = arguments[0].model
-        return {**_simple(told), "model_class": type(model).__name__, "resumable_model": model}
+        return {**_simple(output), "model_class": type(model).__name__, "resumable_model": model}
 
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
         # One of an earlier training that has failed may still be there.
-        arguments[0].remove_callback(Logged)
-        arguments[0].add_callback(Logged(run))
+        arguments[0].remove_callback(LoggingCallback)
+        arguments[0].add_callback(LoggingCallback(run))
         return options
 
     def finish(run: Run, arguments: Any, options: Any) -> None:
-        arguments[0].remove_callback(Logged)
+        arguments[0].remove_callback(LoggingCallback)
 
     train = checkpoints.transformers_train(module)
-    change(module.Trainer, "train", watched(train, about, prepare=prepare, finish=finish))
+    patch_attribute(module.Trainer, "train", with_logging(train, get_params, prepare=prepare, finish=finish))
 
 
 # By the module after whose import the library can be changed.

@@ -13,7 +13,7 @@ import threading
 import traceback
 
 from .. import _process
-from .._errors import say
+from .._errors import notify
 from . import runs
 
 TYPE_CHECKING = False
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
 _lock = threading.Lock()
 # Owner, name and former value of all that was changed, and the import hook; None: it is off.
-_changed: Optional[list[tuple[Any, str, Any]]] = None
-_watcher: Optional[_Watcher] = None
+_originals: Optional[list[tuple[Any, str, Any]]] = None
+_import_hook: Optional[_ImportHook] = None
 # The logged training of each thread. Trainings inside it, such as the candidates of a search, are part of it.
 _fits: dict[int, Fit] = {}
 _ABSENT = object()
@@ -36,13 +36,13 @@ _ABSENT = object()
 
 def install(patches: dict[str, Callable[[Any], None]]) -> None:
     """Applies each patch to its module, now or when the module is imported."""
-    global _changed, _watcher
+    global _originals, _import_hook
     with _lock:
-        if _changed is not None:
+        if _originals is not None:
             return
-        _changed = []
-        _watcher = _Watcher(patches)
-        sys.meta_path.insert(0, _watcher)
+        _originals = []
+        _import_hook = _ImportHook(patches)
+        sys.meta_path.insert(0, _import_hook)
     for name, patch in patches.items():
         module = sys.modules.get(name)
         # One that is being imported right now is met by nobody: it is not whole yet.
@@ -52,22 +52,22 @@ def install(patches: dict[str, Callable[[Any], None]]) -> None:
 
 def uninstall() -> None:
     """Reverts all patches."""
-    global _changed, _watcher
+    global _originals, _import_hook
     with _lock:
-        if _watcher in sys.meta_path:
-            sys.meta_path.remove(_watcher)
-        for owner, name, former in reversed(_changed or []):
-            if former is _ABSENT:
+        if _import_hook in sys.meta_path:
+            sys.meta_path.remove(_import_hook)
+        for owner, name, previous in reversed(_originals or []):
+            if previous is _ABSENT:
                 delattr(owner, name)
             else:
-                setattr(owner, name, former)
-        _changed = _watcher = None
+                setattr(owner, name, previous)
+        _originals = _import_hook = None
 
 
-def change(owner: Any, name: str, value: Any) -> None:
+def patch_attribute(owner: Any, name: str, value: Any) -> None:
     """Sets an attribute of a library until `autolog(disable=True)`."""
-    if _changed is not None:
-        _changed.append((owner, name, vars(owner).get(name, _ABSENT)))
+    if _originals is not None:
+        _originals.append((owner, name, vars(owner).get(name, _ABSENT)))
         setattr(owner, name, value)
 
 
@@ -76,12 +76,12 @@ def guarded(call: Callable[..., Any], *arguments: Any) -> Any:
     try:
         return call(*arguments)
     except Exception as error:
-        told = f"{type(error).__name__}: {error}"
-        say(f"autolog skipped some values after an error ({told})", once=("autolog", told))
+        message = f"{type(error).__name__}: {error}"
+        notify(f"autolog skipped some values after an error ({message})", once=("autolog", message))
         return None
 
 
-class _Watcher(importlib.abc.MetaPathFinder):
+class _ImportHook(importlib.abc.MetaPathFinder):
     """Has a module changed as soon as it has been imported."""
 
     def __init__(self, patches: dict[str, Callable[[Any], None]]) -> None:
@@ -99,11 +99,11 @@ class _Watcher(importlib.abc.MetaPathFinder):
         )
         spec = next((spec for spec in found if spec is not None), None)
         if spec is not None and spec.loader is not None:
-            guarded(_listen, spec.loader, patch)
+            guarded(_patch_after_load, spec.loader, patch)
         return spec
 
 
-def _listen(loader: Any, patch: Callable[[Any], None]) -> None:
+def _patch_after_load(loader: Any, patch: Callable[[Any], None]) -> None:
     execute = loader.exec_module
 
     def exec_module(module: ModuleType) -> None:
@@ -122,7 +122,7 @@ class Fit:
         self.run: Optional[Run] = None
         # Whether steps that another library tells of are this model's.
         self.is_one_model = False
-        self._is_its_own = False
+        self._owns_run = False
 
     def open(self, params: Optional[dict[str, Any]]) -> None:
         """Logs the parameters to the open run, or to a new one; None: it trains no model."""
@@ -131,12 +131,12 @@ class Fit:
         self.is_one_model = bool(params.pop("is_one_model", True))
         resumable = params.pop("resumable_model", None)
         is_fold = _is_called_by("sklearn.model_selection.")
-        self.run, self._is_its_own = runs.run_for(str(params["model_class"]), resumable, is_fold)
+        self.run, self._owns_run = runs.run_for(str(params["model_class"]), resumable, is_fold)
         runs.log_params(self.run, params)
 
     def end(self, error: Optional[BaseException]) -> None:
         """Ends a run that was opened for it."""
-        if self.run is not None and self._is_its_own:
+        if self.run is not None and self._owns_run:
             if error is None:
                 self.run.close()
             else:
@@ -148,9 +148,9 @@ def _is_called_by(*modules: str) -> bool:
     return any(str(frame.f_globals.get("__name__")).startswith(modules) for frame, _ in frames)
 
 
-def watched(
+def with_logging(
     original: Callable[..., Any],
-    about: Callable[..., Optional[dict[str, Any]]],
+    get_params: Callable[..., Optional[dict[str, Any]]],
     *,
     prepare: Optional[Callable[..., dict[str, Any]]] = None,
     finish: Optional[Callable[..., None]] = None,
@@ -167,10 +167,10 @@ def watched(
         with _lock:
             # A forest trains its trees in worker threads. The script's own threads train separate models.
             is_part = thread in _fits or bool(_fits) and _is_called_by("sklearn.", "imblearn.")
-            if _changed is not None and not is_part:
+            if _originals is not None and not is_part:
                 _fits[thread] = own = Fit()
         if own is not None:
-            guarded(lambda: own.open(about(arguments, options)))
+            guarded(lambda: own.open(get_params(arguments, options)))
         fit = _fits.get(thread)
         if prepare is not None and fit is not None and fit.run is not None and (fit is own or fit.is_one_model):
             options = guarded(prepare, fit.run, arguments, dict(options)) or options

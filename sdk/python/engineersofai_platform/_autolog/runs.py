@@ -7,7 +7,7 @@ import weakref
 from typing import Any, Optional
 
 from .. import _runs
-from .._errors import say
+from .._errors import notify
 from .._runs import Run
 from .._starting import training_run
 from .._tracking.recorder import clean_key, clean_param
@@ -43,7 +43,7 @@ def run_for(name: str, resumable: Any, is_fold: bool) -> tuple[Run, bool]:
         candidates = [run for run in _runs.open_runs if not _history(run).opened_by_autolog]
         candidates = [run for run in candidates if run._thread == threading.get_ident()] or candidates
         parent = candidates[-1] if candidates else None
-        if parent is not None and not is_fold and _claim(parent, resumable):
+        if parent is not None and not is_fold and _try_assign(parent, resumable):
             return parent, False
         run = training_run(name) if parent is None else training_run(name, nested=True)
         _history(run).opened_by_autolog = True
@@ -54,7 +54,7 @@ def run_for(name: str, resumable: Any, is_fold: bool) -> tuple[Run, bool]:
     return run, True
 
 
-def _claim(run: Run, resumable: Any) -> bool:
+def _try_assign(run: Run, resumable: Any) -> bool:
     """Whether this training belongs in the script's run."""
     history = _history(run)
     if resumable is not None and history.resumable is not None and history.resumable() is resumable:
@@ -63,7 +63,7 @@ def _claim(run: Run, resumable: Any) -> bool:
     if history.trainings == 1:
         history.resumable = None if resumable is None else weakref.ref(resumable)
         return True
-    say(
+    notify(
         f"autolog: run {run.name!r} has the parameters and metrics of its first model; later models get nested runs. "
         "A deployment is judged by this run's metrics, so log test metrics for the model that you register",
         once="autolog nested",
@@ -80,7 +80,9 @@ def log_params(run: Run, params: dict[str, Any]) -> None:
             new[name] = value
         elif run._params[name] != value:
             new[PREFIX + name] = value
-            say(f"autolog: the run already has a parameter {name}; the model's is {PREFIX}{name}", once=PREFIX + name)
+            notify(
+                f"autolog: the run already has a parameter {name}; the model's is {PREFIX}{name}", once=PREFIX + name
+            )
     logged.update(new)
     run.log_params(new)
 
@@ -91,5 +93,5 @@ def log_metric(run: Run, name: str, value: Any, step: Optional[int] = None) -> N
     if name not in names:
         names[name] = PREFIX + name if name in run._recorder.next_steps() else name
         if names[name] != name:
-            say(f"autolog: the run already has a metric {name}; the model's is {PREFIX}{name}", once=PREFIX + name)
+            notify(f"autolog: the run already has a metric {name}; the model's is {PREFIX}{name}", once=PREFIX + name)
     run.log_metric(names[name], value, step)

@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from .._settings import Server
 
 
-class Unanswered(PlatformError):
+class Unavailable(PlatformError):
     """The platform cannot be reached."""
 
 
-class Asking:
+class ApiClient:
     """One connection for several questions, in a `with` block."""
 
     def __init__(self) -> None:
@@ -33,7 +33,7 @@ class Asking:
         self._server: Server = server
         self._client = _client(server)
 
-    def __enter__(self) -> Asking:
+    def __enter__(self) -> ApiClient:
         return self
 
     def __exit__(
@@ -41,23 +41,23 @@ class Asking:
     ) -> None:
         self._client.close()
 
-    def ask(self, method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
+    def request(self, method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
         """The JSON object of a good answer."""
         try:
             return self._client.expect(method, path, None if body is None else json.dumps(body).encode())
-        except (transport.Unreachable, transport.Refused) as error:
-            raise self._told(error) from None
+        except (transport.Unreachable, transport.Rejected) as error:
+            raise self._to_platform_error(error) from None
 
     def fetch(self, path: str, file: Optional[BinaryIO] = None) -> bytes:
         """What lies at a path, or nothing once it is in `file`."""
         try:
             return self._client.fetch(path, file)
-        except (transport.Unreachable, transport.Refused) as error:
-            raise self._told(error) from None
+        except (transport.Unreachable, transport.Rejected) as error:
+            raise self._to_platform_error(error) from None
 
-    def _told(self, error: Exception) -> PlatformError:
-        if not isinstance(error, transport.Refused):
-            return Unanswered(f"no response from the platform at {self._server.url}: {error}")
+    def _to_platform_error(self, error: Exception) -> PlatformError:
+        if not isinstance(error, transport.Rejected):
+            return Unavailable(f"no response from the platform at {self._server.url}: {error}")
         return PlatformError(error.with_allowed())
 
 
@@ -65,10 +65,10 @@ def _client(server: Server) -> transport.Client:
     try:
         return transport.Client(server)
     except transport.Unreachable as error:
-        raise Unanswered(str(error)) from None
+        raise Unavailable(str(error)) from None
 
 
-def ask(method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
+def request(method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
     """One question by itself."""
-    with Asking() as asking:
-        return asking.ask(method, path, body)
+    with ApiClient() as api_client:
+        return api_client.request(method, path, body)

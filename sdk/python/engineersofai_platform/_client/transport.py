@@ -23,20 +23,20 @@ if TYPE_CHECKING:
 # As every client of the platform asks for it: `SERVER_NAME` of the crate platform-transport.
 SERVER_NAME = "coordinator.platform.internal"
 CONNECT_SECONDS = 3.0
-ANSWER_SECONDS = 15.0
+RESPONSE_TIMEOUT_SECONDS = 15.0
 BLOCK_BYTES = 1024 * 1024
 
 
 class Unreachable(Exception):
     """No answer, or one that asks to come again later."""
 
-    def __init__(self, message: str, nobody: bool = False) -> None:
+    def __init__(self, message: str, is_connect_error: bool = False) -> None:
         super().__init__(message)
         # Not even a connection could be made: nobody is there, rather than slow or out of luck.
-        self.nobody = nobody
+        self.is_connect_error = is_connect_error
 
 
-class Refused(Exception):
+class Rejected(Exception):
     """An answer that will not change by asking again."""
 
     def __init__(self, status: int, message: str, body: dict[str, object]) -> None:
@@ -63,7 +63,7 @@ def _address(url: str) -> tuple[bool, str, Optional[int], str]:
     return parts.scheme == "https", parts.hostname, port, parts.path.rstrip("/")
 
 
-class _OfCluster(ssl.SSLContext):
+class _ClusterSslContext(ssl.SSLContext):
     """Asks for the coordinators' own name at whatever address. Others, such as browsers, may be shown a certificate of
     another authority."""
 
@@ -71,12 +71,12 @@ class _OfCluster(ssl.SSLContext):
         return super().wrap_socket(*args, **{**settings, "server_hostname": SERVER_NAME})
 
 
-def _trust(authority: Optional[str]) -> ssl.SSLContext:
+def _ssl_context(authority: Optional[str]) -> ssl.SSLContext:
     """Whom to believe: a cluster's own authority, which certifies its coordinators as servers and nobody
     else, at whatever address they answer; else whom the machine believes."""
     if not authority:
         return ssl.create_default_context()
-    context = _OfCluster(ssl.PROTOCOL_TLS_CLIENT)
+    context = _ClusterSslContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=authority)
     context.check_hostname = False
     return context
@@ -85,9 +85,9 @@ def _trust(authority: Optional[str]) -> ssl.SSLContext:
 class Client:
     """Calls one server from one thread at a time."""
 
-    def __init__(self, server: Server, answer_seconds: float = ANSWER_SECONDS) -> None:
+    def __init__(self, server: Server, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS) -> None:
         self.url = server.url
-        self._answer_seconds = answer_seconds
+        self._timeout_seconds = timeout_seconds
         # Any coordinator of a cluster may be asked; the one that answered last is asked first.
         self._addresses = [_address(url.strip()) for url in server.url.split(",")]
         self._prefix = self._addresses[0][3]
@@ -102,7 +102,7 @@ class Client:
             secure, host, port, self._prefix = address
             if secure:
                 connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-                    host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024, context=_trust(self._authority)
+                    host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024, context=_ssl_context(self._authority)
                 )
             else:
                 connection = http.client.HTTPConnection(host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024)
@@ -116,21 +116,21 @@ class Client:
                 self._addresses.remove(address)
                 self._addresses.append(address)
                 continue
-            connection.sock.settimeout(self._answer_seconds)
+            connection.sock.settimeout(self._timeout_seconds)
             return connection
         raise failure or OSError("no address to connect to")
 
     def _through_agent(self, path: str, secure: bool) -> socket.socket:
-        way = socket.socket(socket.AF_UNIX)
+        sock = socket.socket(socket.AF_UNIX)
         try:
-            way.settimeout(CONNECT_SECONDS)
-            way.connect(path)
-            return _trust(self._authority).wrap_socket(way, server_hostname=SERVER_NAME) if secure else way
+            sock.settimeout(CONNECT_SECONDS)
+            sock.connect(path)
+            return _ssl_context(self._authority).wrap_socket(sock, server_hostname=SERVER_NAME) if secure else sock
         except OSError:
-            way.close()
+            sock.close()
             raise
 
-    def try_another(self) -> None:
+    def fail_over(self) -> None:
         """Begins with the next coordinator: this one may take connections and yet be cut off from the others."""
         self.close()
         self._addresses.append(self._addresses.pop(0))
@@ -173,19 +173,21 @@ class Client:
                     # A server that refuses early closes while we still send; its answer may be there.
                     if reused:
                         raise
-                answer = connection.getresponse()
-                content = b"" if into is not None and answer.status == 200 else answer.read()
-                if into is not None and answer.status == 200:
-                    _copy(answer, into)
-                if answer.will_close:
+                result_for = connection.getresponse()
+                content = b"" if into is not None and result_for.status == 200 else result_for.read()
+                if into is not None and result_for.status == 200:
+                    _copy(result_for, into)
+                if result_for.will_close:
                     self.close()
-                return answer.status, content
+                return result_for.status, content
             except (OSError, http.client.HTTPException, ValueError) as error:
                 timed_out = isinstance(error, TimeoutError) or "timed out" in str(error)
                 self.close()
                 # A kept connection may have been closed by the server meanwhile: one fresh try.
                 if not reused or timed_out:
-                    raise Unreachable("timed out" if timed_out else reason(error), nobody=not connected) from None
+                    raise Unreachable(
+                        "timed out" if timed_out else reason(error), is_connect_error=not connected
+                    ) from None
                 if body is not None and not isinstance(body, bytes):
                     body.seek(0)
 
@@ -200,10 +202,10 @@ class Client:
     ) -> dict[str, object]:
         """The JSON object of a good answer; raises Refused or Unreachable for the others."""
         status, content = self.call(method, path, body, length, kind, key=key)
-        answer = _object(content)
+        result_for = _object(content)
         if 200 <= status < 300:
-            return answer
-        raise _failure(status, answer)
+            return result_for
+        raise _failure(status, result_for)
 
     def fetch(self, path: str, into: Optional[BinaryIO] = None) -> bytes:
         """The bytes of a good answer, or none of them where they went `into` a file."""
@@ -223,21 +225,21 @@ def _object(content: bytes) -> dict[str, object]:
     return parsed if isinstance(parsed, dict) else {}
 
 
-def _failure(status: int, answer: dict[str, object]) -> Exception:
-    message = str(answer.get("message") or f"status {status}")
-    if answer.get("hint"):
-        message += f"; {answer['hint']}"
+def _failure(status: int, result_for: dict[str, object]) -> Exception:
+    message = str(result_for.get("message") or f"status {status}")
+    if result_for.get("hint"):
+        message += f"; {result_for['hint']}"
     if status in (408, 425, 429) or status >= 500:
         return Unreachable(message)
-    return Refused(status, message, answer)
+    return Rejected(status, message, result_for)
 
 
-def _copy(answer: http.client.HTTPResponse, into: BinaryIO) -> None:
+def _copy(result_for: http.client.HTTPResponse, into: BinaryIO) -> None:
     # An earlier try may have got half of it.
     into.seek(0)
     into.truncate()
     while True:
-        block = answer.read(BLOCK_BYTES)
+        block = result_for.read(BLOCK_BYTES)
         if not block:
             return
         try:

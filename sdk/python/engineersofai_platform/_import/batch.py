@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import math
 
-from .._client.transport import Refused
+from .._client.transport import Rejected
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-    from .progress import Tally
+    from .progress import Progress
     from .target import Platform
 
-MOST_METRICS = 1000
+MAX_METRICS = 1000
 # Parameters and tags may have thousands of characters each.
-MOST_OTHERS = 100
+MAX_PARAMS_OR_TAGS = 100
 METRICS, PARAMS, TAGS = "metrics", "params", "tags"
 
 
@@ -29,31 +29,31 @@ def number(value: float) -> Any:
 class Batch:
     """Calls to log-batch of one run. A call is stored whole or not at all."""
 
-    def __init__(self, platform: Platform, tally: Tally, run: str, of: str) -> None:
+    def __init__(self, platform: Platform, progress: Progress, run: str, label: str) -> None:
         self._platform = platform
-        self._tally = tally
+        self._progress = progress
         self._run = run
-        self._of = of
+        self._label = label
         self._waiting: dict[str, list[dict[str, Any]]] = {METRICS: [], PARAMS: [], TAGS: []}
         # Whether everything was taken.
-        self.is_whole = True
+        self.is_complete = True
 
     def add(self, kind: str, entry: dict[str, Any]) -> None:
         """Logs something, now or with what follows."""
         waiting = self._waiting[kind]
         waiting.append(entry)
-        if len(waiting) >= MOST_OTHERS and kind != METRICS or self._count() >= MOST_METRICS:
+        if len(waiting) >= MAX_PARAMS_OR_TAGS and kind != METRICS or self._count() >= MAX_METRICS:
             self.flush()
 
-    def pairs(self, kind: str, of: dict[str, str]) -> None:
+    def pairs(self, kind: str, mapping: dict[str, str]) -> None:
         """Logs parameters or tags."""
-        for key, value in of.items():
+        for key, value in mapping.items():
             self.add(kind, {"key": key, "value": str(value)})
 
-    def point(self, point: Any, about: Optional[dict[str, str]] = None) -> None:
+    def point(self, point: Any, metadata: Optional[dict[str, str]] = None) -> None:
         """Logs a value of a metric; `about` names the logged model and the data set that it belongs to."""
-        place = {"key": point.key, "timestamp": point.timestamp, "step": point.step}
-        self.add(METRICS, {**place, "value": number(point.value), **(about or {})})
+        position = {"key": point.key, "timestamp": point.timestamp, "step": point.step}
+        self.add(METRICS, {**position, "value": number(point.value), **(metadata or {})})
 
     def _count(self) -> int:
         return sum(len(entries) for entries in self._waiting.values())
@@ -69,8 +69,8 @@ class Batch:
         for kind, entry in entries:
             fields.setdefault(kind, []).append(entry)
         try:
-            self._platform.ask("POST", "runs/log-batch", fields)
-        except Refused as error:
+            self._platform.request("POST", "runs/log-batch", fields)
+        except Rejected as error:
             if len(entries) > 1:
                 # One that is refused takes all others of its call with it: halves find it.
                 middle = len(entries) // 2
@@ -78,7 +78,9 @@ class Batch:
                 self._send(entries[middle:])
                 return
             kind, entry = entries[0]
-            self.is_whole = False
-            self._tally.differs(f"{self._of}: the platform rejected {entry['key']!r} in its {kind} ({error})")
+            self.is_complete = False
+            self._progress.add_difference(
+                f"{self._label}: the platform rejected {entry['key']!r} in its {kind} ({error})"
+            )
             return
-        self._tally.add(points=len(fields.get(METRICS, [])))
+        self._progress.add(points=len(fields.get(METRICS, [])))

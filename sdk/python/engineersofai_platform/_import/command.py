@@ -7,14 +7,14 @@ import sys
 from collections import deque
 
 from .. import _settings
-from .._client.transport import Refused, Unreachable
+from .._client.transport import Rejected, Unreachable
 from .._errors import PlatformError
 from .count import Counts, compared
 from .files import Files
 from .ids import Ids, pairs
 from .models import Models
-from .parallel import abreast
-from .progress import Tally
+from .parallel import for_each_parallel
+from .progress import Progress
 from .registry import Registry
 from .runs import Runs
 from .source import Source
@@ -33,33 +33,35 @@ INTERRUPTED = 130
 class Import:
     """One import."""
 
-    def __init__(self, source: Source, platform: Platform, tally: Tally, names: Optional[list[str]] = None) -> None:
+    def __init__(
+        self, source: Source, platform: Platform, progress: Progress, names: Optional[list[str]] = None
+    ) -> None:
         self.source = source
         self.platform = platform
-        self.tally = tally
+        self.progress = progress
         self.names = names or []
         self.ids = Ids()
         self.counts = Counts()
         # The platform's ids by those of the source.
         self.experiments: dict[str, str] = {}
-        files = Files(source, platform, tally)
-        self.runs = Runs(source, platform, tally, self.ids, files, self.experiments)
-        self.models = Models(source, platform, tally, self.ids, files, self.experiments)
-        self.models.runs, self.runs.place_model = self.runs, self.models.place
-        self.registry = Registry(source, platform, tally, self.ids, self.models)
+        files = Files(source, platform, progress)
+        self.runs = Runs(source, platform, progress, self.ids, files, self.experiments)
+        self.models = Models(source, platform, progress, self.ids, files, self.experiments)
+        self.models.runs, self.runs.ensure_model = self.runs, self.models.ensure
+        self.registry = Registry(source, platform, progress, self.ids, self.models)
 
     def chosen(self) -> list[Any]:
         """Experiments to import: those that were named, or all."""
         found = self.source.experiments()
-        unknown = [name for name in self.names if name not in {one.name for one in found}]
+        unknown = [name for name in self.names if name not in {item.name for item in found}]
         if unknown:
-            known = ", ".join(repr(one.name) for one in found[:20])
+            known = ", ".join(repr(item.name) for item in found[:20])
             raise PlatformError(f"{self.source.given} has no experiment {unknown[0]!r}; it has {known or 'none'}")
-        return [one for one in found if not self.names or one.name in self.names]
+        return [item for item in found if not self.names or item.name in self.names]
 
     def registered(self, experiments: list[Any]) -> Any:
         """Registered models with their versions. Of some experiments, those that have a version from one of them."""
-        ids = {one.experiment_id for one in experiments}
+        ids = {item.experiment_id for item in experiments}
         for model in self.source.registered():
             versions = self.source.versions(model.name)
             runs = {version.run_id for version in versions if version.run_id} if self.names else set()
@@ -70,34 +72,38 @@ class Import:
     def experiment(self, name: str) -> Optional[dict[str, Any]]:
         """An experiment of the platform."""
         try:
-            return dict(self.platform.ask("GET", "experiments/get-by-name", {"experiment_name": name})["experiment"])
-        except Refused as error:
+            return dict(
+                self.platform.request("GET", "experiments/get-by-name", {"experiment_name": name})["experiment"]
+            )
+        except Rejected as error:
             if error.status == 404:
                 return None
             raise
 
-    def place_experiment(self, one: Any) -> None:
+    def ensure_experiment(self, item: Any) -> None:
         """Creates an experiment unless there is one of its name, which keeps the tags that it has."""
-        tags = one.tags or {}
-        there = self.experiment(one.name)
-        if there is None:
-            fields = {"name": one.name, "tags": pairs(tags)}
+        tags = item.tags or {}
+        existing = self.experiment(item.name)
+        if existing is None:
+            fields = {"name": item.name, "tags": pairs(tags)}
 
             def find() -> Optional[dict[str, Any]]:
-                return self.experiment(one.name)
+                return self.experiment(item.name)
 
-            self.experiments[one.experiment_id] = str(
+            self.experiments[item.experiment_id] = str(
                 self.platform.create("experiments/create", fields, find)["experiment_id"]
             )
             return
-        if there.get("lifecycle_stage") == "deleted":
-            self.tally.differs(f"experiment {one.name!r} is deleted on the platform; restore or rename that one first")
+        if existing.get("lifecycle_stage") == "deleted":
+            self.progress.add_difference(
+                f"experiment {item.name!r} is deleted on the platform; restore or rename that one first"
+            )
             return
-        id = self.experiments[one.experiment_id] = str(there["experiment_id"])
+        id = self.experiments[item.experiment_id] = str(existing["experiment_id"])
         for key, value in tags.items():
-            if key not in tags_of(there):
+            if key not in tags_of(existing):
                 fields = {"experiment_id": id, "key": key, "value": value}
-                self.platform.ask("POST", "experiments/set-experiment-tag", fields)
+                self.platform.request("POST", "experiments/set-experiment-tag", fields)
 
     def counted(self, runs: Iterator[Any]) -> Iterator[Any]:
         """Runs, which are counted as they are read."""
@@ -108,39 +114,39 @@ class Import:
     def copy(self) -> None:
         """Brings everything that is not there yet."""
         experiments = self.chosen()
-        for one in experiments:
-            self.place_experiment(one)
+        for item in experiments:
+            self.ensure_experiment(item)
         for id in sorted({*self.experiments.values(), DEFAULT}):
-            self.platform.learn(id, self.ids)
-        here = [one for one in experiments if one.experiment_id in self.experiments]
-        for one in here:
-            self.models.note_metrics(one.experiment_id)
-        for one in experiments:
-            runs = self.counted(self.source.runs(one.experiment_id))
-            if one.experiment_id in self.experiments:
-                abreast(self.runs.copy, runs)
+            self.platform.load_existing(id, self.ids)
+        at_source = [item for item in experiments if item.experiment_id in self.experiments]
+        for item in at_source:
+            self.models.collect_metrics(item.experiment_id)
+        for item in experiments:
+            runs = self.counted(self.source.runs(item.experiment_id))
+            if item.experiment_id in self.experiments:
+                for_each_parallel(self.runs.copy, runs)
             else:
                 deque(runs, maxlen=0)
-        for one in experiments:
-            for model in self.source.models(one.experiment_id):
+        for item in experiments:
+            for model in self.source.models(item.experiment_id):
                 self.counts.add("logged models", model.model_id)
-                if one.experiment_id in self.experiments:
+                if item.experiment_id in self.experiments:
                     self.models.copy(model)
-        self.registry.learn()
+        self.registry.load_existing()
         for model, versions in self.registered(experiments):
             self.counts.add_registered(model, versions)
             self.registry.copy(model, versions)
         self.counts.add_experiments(experiments)
-        self.tally.tell(is_last=True)
+        self.progress.show(is_last=True)
 
     def count(self) -> None:
         """Counts the source only."""
         experiments = self.chosen()
         self.counts.add_experiments(experiments)
-        for one in experiments:
-            for run in self.source.runs(one.experiment_id):
+        for item in experiments:
+            for run in self.source.runs(item.experiment_id):
                 self.counts.add_run(run)
-            for model in self.source.models(one.experiment_id):
+            for model in self.source.models(item.experiment_id):
                 self.counts.add("logged models", model.model_id)
         for model, versions in self.registered(experiments):
             self.counts.add_registered(model, versions)
@@ -148,7 +154,7 @@ class Import:
 
 def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) -> int:
     """Runs the command; an exit code: 0 if the platform has all that the source has."""
-    tally = Tally()
+    progress = Progress()
     source = None
     try:
         server = _settings.server()
@@ -158,44 +164,46 @@ def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) ->
             )
         if given.rstrip("/") in [url.strip().rstrip("/") for url in server.url.split(",")]:
             raise PlatformError(f"{given} is the platform itself; give the address of the MLflow server to import")
-        platform = Platform(server, tally)
+        platform = Platform(server, progress)
         # Before the source, which may take long to answer.
-        platform.ask("POST", "experiments/search", {"max_results": 1})
+        platform.request("POST", "experiments/search", {"max_results": 1})
         source = Source(given, server.token)
-        work = Import(source, platform, tally, names)
+        work = Import(source, platform, progress, names)
         work.count() if dry_run else work.copy()
         rows = compared(work.counts, platform)
         platform.close()
-    except (PlatformError, Refused, Unreachable) as error:
-        tally.say(str(error))
+    except (PlatformError, Rejected, Unreachable) as error:
+        progress.notify(str(error))
         return 1
     except Exception as error:
         if source is None or not isinstance(error, source.Failure):
             raise
-        tally.say(f"{given} cannot be read any more ({str(error)[:300]}); run the same command again to resume")
+        progress.notify(f"{given} cannot be read any more ({str(error)[:300]}); run the same command again to resume")
         return 1
     except KeyboardInterrupt:
-        tally.say("interrupted; run the same command again to resume")
+        progress.notify("interrupted; run the same command again to resume")
         return INTERRUPTED
     # What was added on the platform since does not count as a difference.
-    is_complete = not tally.reasons and all(there >= here for _, here, there in rows)
-    if not is_complete and not dry_run and not tally.reasons:
-        tally.differs("the source changed during the import; run the same command again to import the rest")
+    is_complete = not progress.reasons and all(existing >= at_source for _, at_source, existing in rows)
+    if not is_complete and not dry_run and not progress.reasons:
+        progress.add_difference("the source changed during the import; run the same command again to import the rest")
     if as_json:
-        counts = {name.replace(" ", "_"): {"source": here, "platform": there} for name, here, there in rows}
-        answer = {"source": given, "platform": platform.url, "complete": is_complete, "counts": counts}
-        print(json.dumps({**answer, "copied": tally.copied(), "differences": tally.reasons}))
+        counts = {
+            name.replace(" ", "_"): {"source": at_source, "platform": existing} for name, at_source, existing in rows
+        }
+        result_for = {"source": given, "platform": platform.url, "complete": is_complete, "counts": counts}
+        print(json.dumps({**result_for, "copied": progress.copied(), "differences": progress.reasons}))
     else:
-        _show(rows, tally, platform.url)
+        _show(rows, progress, platform.url)
     return 0 if is_complete or dry_run else 1
 
 
-def _show(rows: list[tuple[str, int, int]], tally: Tally, url: str) -> None:
+def _show(rows: list[tuple[str, int, int]], progress: Progress, url: str) -> None:
     print(f"{'':<18}{'source':>12}{'platform':>12}")
-    for name, source, there in rows:
-        print(f"{name:<18}{source:>12,}{there:>12,}")
-    for reason in tally.reasons:
+    for name, source, existing in rows:
+        print(f"{name:<18}{source:>12,}{existing:>12,}")
+    for reason in progress.reasons:
         print("differs: " + reason)
-    if tally.more_reasons:
-        print(f"differs: {tally.more_reasons:,} more")
+    if progress.more_reasons:
+        print(f"differs: {progress.more_reasons:,} more")
     sys.stdout.flush()

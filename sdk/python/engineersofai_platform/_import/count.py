@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .ids import ORIGIN, UNFINISHED, WHOLE
+from .ids import COMPLETE, ORIGIN, UNFINISHED
 from .registry import origin_of
 from .runs import ENDED
 from .target import tags_of
@@ -40,8 +40,8 @@ class Counts:
 
     def add_experiments(self, experiments: list[Any]) -> None:
         """Counts experiments."""
-        for one in experiments:
-            self.add("experiments", one.name)
+        for item in experiments:
+            self.add("experiments", item.name)
 
     def add_run(self, run: Any) -> None:
         """Counts a run with what it has logged."""
@@ -60,33 +60,33 @@ class Counts:
 
 def compared(counts: Counts, platform: Platform) -> list[tuple[str, int, int]]:
     """Kinds of things with their number at the source and on the platform."""
-    there = dict.fromkeys(KINDS, 0)
+    existing = dict.fromkeys(KINDS, 0)
     wanted = counts.origins
 
-    def note(kind: str, tags: dict[str, str], is_whole: bool = True) -> bool:
-        is_there = tags.get(ORIGIN) in wanted[kind] and is_whole
-        there[kind] += is_there
-        return is_there
+    def note(kind: str, tags: dict[str, str], is_complete: bool = True) -> bool:
+        exists = tags.get(ORIGIN) in wanted[kind] and is_complete
+        existing[kind] += exists
+        return exists
 
-    places = {}
-    for one in platform.pages("POST", "experiments/search", {"max_results": 1000}, "experiments"):
-        places[one["experiment_id"]] = one["name"]
-        there["experiments"] += one["name"] in wanted["experiments"]
-    for id, name in places.items():
+    indices = {}
+    for item in platform.pages("POST", "experiments/search", {"max_results": 1000}, "experiments"):
+        indices[item["experiment_id"]] = item["name"]
+        existing["experiments"] += item["name"] in wanted["experiments"]
+    for id, name in indices.items():
         # Models of the default experiment may be versions whose run is gone.
         if name not in wanted["experiments"]:
             continue
         for run in platform.runs(id):
             data, tags = run.get("data", {}), tags_of(run.get("data", {}))
-            is_whole = tags.get(WHOLE, UNFINISHED) != UNFINISHED or tags.get(ORIGIN) in counts.unfinished
-            if run["info"].get("lifecycle_stage") == "active" and note("runs", tags, is_whole):
-                there["parameters"] += len(data.get("params", []))
-                there["metrics"] += len(data.get("metrics", []))
+            is_complete = tags.get(COMPLETE, UNFINISHED) != UNFINISHED or tags.get(ORIGIN) in counts.unfinished
+            if run["info"].get("lifecycle_stage") == "active" and note("runs", tags, is_complete):
+                existing["parameters"] += len(data.get("params", []))
+                existing["metrics"] += len(data.get("metrics", []))
         for model in platform.models(id):
             note("logged models", tags_of(model["info"]))
     for model in platform.pages("GET", "registered-models/search", {"max_results": 1000}, "registered_models"):
         note("registered models", tags_of(model))
     for version in platform.versions():
         tags = tags_of(version)
-        note("model versions", tags, WHOLE in tags)
-    return [(kind, counts.numbers[kind], there[kind]) for kind in KINDS]
+        note("model versions", tags, COMPLETE in tags)
+    return [(kind, counts.numbers[kind], existing[kind]) for kind in KINDS]

@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 # Id at the source. It is set with the call that creates something, so that nothing is created twice.
 ORIGIN = "platform.import.origin"
 # Set last: all that the source has is there. Of a run, its value is when that run had ended.
-WHOLE = "platform.import.whole"
+COMPLETE = "platform.import.whole"
 # A run that had not ended when it was begun here: its files may have changed since.
 UNFINISHED = "no"
 
 # Tags in which MLflow names runs and models: the parent of a run, models that it has logged.
-OF_MLFLOW = "mlflow."
+MLFLOW_TAG_PREFIX = "mlflow."
 PARENT = "mlflow.parentRunId"
 _ID = re.compile(r"\b(?:m-)?[0-9a-f]{32}\b")
 
@@ -29,13 +29,13 @@ _ID = re.compile(r"\b(?:m-)?[0-9a-f]{32}\b")
 class Imported:
     """Something that is on the platform."""
 
-    __slots__ = ("files", "id", "is_deleted", "is_new", "lacks_files", "parent", "whole")
+    __slots__ = ("files", "id", "is_deleted", "is_new", "lacks_files", "parent", "complete")
 
-    def __init__(self, id: str, files: str, whole: Optional[str] = None, is_new: bool = False) -> None:
+    def __init__(self, id: str, files: str, complete: Optional[str] = None, is_new: bool = False) -> None:
         self.id = id
         # Address of its files.
         self.files = files
-        self.whole = whole
+        self.complete = complete
         # This import has begun it, and it is still empty.
         self.is_new = is_new
         self.is_deleted = False
@@ -53,9 +53,9 @@ class Ids:
         # Held while something is created, so that two runs with the same parent do not both create it.
         self.lock = threading.RLock()
 
-    def learn_run(self, origin: str, info: dict[str, str], tags: dict[str, str]) -> None:
+    def add_existing_run(self, origin: str, info: dict[str, str], tags: dict[str, str]) -> None:
         """Notes a run that an earlier import has brought."""
-        self.runs[origin] = run = Imported(info["run_id"], info["artifact_uri"], tags.get(WHOLE))
+        self.runs[origin] = run = Imported(info["run_id"], info["artifact_uri"], tags.get(COMPLETE))
         run.is_deleted = info.get("lifecycle_stage") == "deleted"
         if _ID.fullmatch(tags.get(PARENT, "")):
             run.parent = tags[PARENT]
@@ -71,9 +71,11 @@ class Ids:
 
     def tags(self, tags: dict[str, str]) -> dict[str, str]:
         """Tags as the platform gets them. Those that people have written stay as they are."""
-        return {key: self.translate(value) if key.startswith(OF_MLFLOW) else value for key, value in tags.items()}
+        return {
+            key: self.translate(value) if key.startswith(MLFLOW_TAG_PREFIX) else value for key, value in tags.items()
+        }
 
 
-def pairs(of: dict[str, str]) -> list[dict[str, str]]:
+def pairs(mapping: dict[str, str]) -> list[dict[str, str]]:
     """Tags or parameters as MLflow's API takes them."""
-    return [{"key": key, "value": str(value)} for key, value in of.items()]
+    return [{"key": key, "value": str(value)} for key, value in mapping.items()]

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from .._client.transport import Refused
-from .ids import ORIGIN, UNFINISHED, WHOLE, Imported, pairs
+from .._client.transport import Rejected
+from .ids import COMPLETE, ORIGIN, UNFINISHED, Imported, pairs
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from .files import Files
     from .ids import Ids
-    from .progress import Tally
+    from .progress import Progress
     from .runs import Runs
     from .source import Source
     from .target import Platform
@@ -26,17 +26,23 @@ class Models:
     """Logged models of the experiments that are imported."""
 
     def __init__(
-        self, source: Source, platform: Platform, tally: Tally, ids: Ids, files: Files, experiments: dict[str, str]
+        self,
+        source: Source,
+        platform: Platform,
+        progress: Progress,
+        ids: Ids,
+        files: Files,
+        experiments: dict[str, str],
     ) -> None:
         self._source = source
         self._platform = platform
-        self._tally = tally
+        self._progress = progress
         self._ids = ids
         self._files = files
         self._experiments = experiments
         self.runs: Runs
 
-    def note_metrics(self, experiment: str) -> None:
+    def collect_metrics(self, experiment: str) -> None:
         """Tells runs which of their metrics are about a model: the platform takes both together.
 
         These are the only values that are kept in memory, a few for each model.
@@ -44,14 +50,14 @@ class Models:
         for model in self._source.models(experiment):
             for metric in model.metrics or []:
                 if metric.run_id:
-                    self.runs.measured.setdefault(metric.run_id, []).append((model.model_id, metric))
+                    self.runs.model_metrics.setdefault(metric.run_id, []).append((model.model_id, metric))
 
-    def place(self, id: str, model: Any = None) -> Optional[str]:
+    def ensure(self, id: str, model: Any = None) -> Optional[str]:
         """The platform's id of a model, which is created there unless it was. None: it is not among those imported."""
         with self._ids.lock:
-            return self._place(id, model)
+            return self._ensure(id, model)
 
-    def _place(self, id: str, model: Any) -> Optional[str]:
+    def _ensure(self, id: str, model: Any) -> Optional[str]:
         known = self._ids.models.get(id)
         if known:
             return known.id
@@ -59,7 +65,7 @@ class Models:
         experiment = model and self._experiments.get(model.experiment_id)
         if not experiment:
             return None
-        run = model.source_run_id and self.runs.place(model.source_run_id)
+        run = model.source_run_id and self.runs.ensure(model.source_run_id)
         # It may have been created meanwhile, for the run's sake.
         known = self._ids.models.get(id)
         return known.id if known else self.create(id, experiment, model.name, run or None, model.model_type, model)
@@ -89,36 +95,40 @@ class Models:
     def copy(self, model: Any) -> None:
         """Brings a model. One that is there already is passed over."""
         known = self._ids.models.get(model.model_id)
-        of = f"logged model {model.name} ({model.model_id})"
-        if known and known.whole:
-            self._files.backfill(of, model.artifact_location, known.files)
+        label = f"logged model {model.name} ({model.model_id})"
+        if known and known.complete:
+            self._files.backfill(label, model.artifact_location, known.files)
             return
         status = _STATUS.get(str(getattr(model.status, "value", model.status)), PENDING)
         try:
-            self.place(model.model_id, model)
-            there = self.fill(of, model.model_id, model.artifact_location, status)
-            self._compare_metrics(of, model, there)
-        except Refused as error:
-            self._tally.differs(f"{of}: {error}")
+            self.ensure(model.model_id, model)
+            existing = self.fill(label, model.model_id, model.artifact_location, status)
+            self._compare_metrics(label, model, existing)
+        except Rejected as error:
+            self._progress.add_difference(f"{label}: {error}")
 
-    def fill(self, of: str, origin: str, files: str, status: str) -> dict[str, Any]:
+    def fill(self, label: str, origin: str, files: str, status: str) -> dict[str, Any]:
         """Copies the files of a model that was created, and says that it is whole; the model as it is there."""
         known = self._ids.models[origin]
-        is_whole = self._files.copy(of, files, known.files, may_be_there=not known.is_new)
+        is_complete = self._files.copy(label, files, known.files, skip_existing=not known.is_new)
         path = f"logged-models/{known.id}"
-        there: dict[str, Any] = self._platform.ask("PATCH", path, {"model_id": known.id, "status": status})["model"]
-        if is_whole and status != PENDING:
-            self._platform.ask("PATCH", path + "/tags", {"tags": pairs({WHOLE: YES})})
-        if is_whole:
+        existing: dict[str, Any] = self._platform.request("PATCH", path, {"model_id": known.id, "status": status})[
+            "model"
+        ]
+        if is_complete and status != PENDING:
+            self._platform.request("PATCH", path + "/tags", {"tags": pairs({COMPLETE: YES})})
+        if is_complete:
             # One that is pending is looked at again by the next import.
-            known.whole = YES if status != PENDING else UNFINISHED
+            known.complete = YES if status != PENDING else UNFINISHED
         known.is_new = False
-        self._tally.add(models=1)
-        return there
+        self._progress.add(models=1)
+        return existing
 
-    def _compare_metrics(self, of: str, model: Any, there: dict[str, Any]) -> None:
+    def _compare_metrics(self, label: str, model: Any, existing: dict[str, Any]) -> None:
         """The platform keeps the last value for each run and data set, and gets it with the metrics of that run."""
-        here = {(one.key, one.run_id, one.dataset_name, one.dataset_digest) for one in model.metrics or []}
-        missing = len(here) - len(there.get("data", {}).get("metrics", []))
+        at_source = {(item.key, item.run_id, item.dataset_name, item.dataset_digest) for item in model.metrics or []}
+        missing = len(at_source) - len(existing.get("data", {}).get("metrics", []))
         if missing > 0:
-            self._tally.differs(f"{of} lacks {missing} of its metrics: their runs are deleted or were not imported")
+            self._progress.add_difference(
+                f"{label} lacks {missing} of its metrics: their runs are deleted or were not imported"
+            )

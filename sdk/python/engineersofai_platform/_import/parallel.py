@@ -15,18 +15,18 @@ if TYPE_CHECKING:
 THREADS = 8
 
 
-def abreast(act: Callable[[Any], None], things: Iterable[Any]) -> None:
+def for_each_parallel(function: Callable[[Any], None], items: Iterable[Any]) -> None:
     """Calls `act` with each thing. Things are taken as they are needed, so that few are in memory."""
     with ThreadPoolExecutor(THREADS) as pool:
-        begun: deque[Future[None]] = deque()
+        started: deque[Future[None]] = deque()
         try:
-            for thing in things:
-                begun.append(pool.submit(act, thing))
-                if len(begun) >= 2 * THREADS:
-                    begun.popleft().result()
-            while begun:
-                begun.popleft().result()
+            for item in items:
+                started.append(pool.submit(function, item))
+                if len(started) >= 2 * THREADS:
+                    started.popleft().result()
+            while started:
+                started.popleft().result()
         except BaseException:
-            for future in begun:
+            for future in started:
                 future.cancel()
             raise

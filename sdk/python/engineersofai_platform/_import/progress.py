@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 _ON_TERMINAL = 0.2
 _IN_LOG = 10.0
 # More would only be scrolled past; their number is given.
-_MOST_REASONS = 50
+_MAX_REASONS = 50
 
 
 def size(count: float) -> str:
@@ -26,16 +26,16 @@ def size(count: float) -> str:
     return f"{count:.1f} TiB"
 
 
-class Tally:
+class Progress:
     """What this import has done."""
 
     def __init__(self, stream: Optional[TextIO] = None) -> None:
         self._stream = stream or sys.stderr
         self._is_terminal = self._stream.isatty()
-        self._begun = self._said = time.monotonic()
+        self._started_at = self._shown_at = time.monotonic()
         self._width = 0
         self._lock = threading.RLock()
-        self.runs = self.passed_over = self.points = self.files = self.bytes = self.models = self.versions = 0
+        self.runs = self.skipped = self.points = self.files = self.bytes = self.models = self.versions = 0
         self.reasons: list[str] = []
         self.more_reasons = 0
 
@@ -44,14 +44,14 @@ class Tally:
         with self._lock:
             for name, count in counts.items():
                 setattr(self, name, getattr(self, name) + count)
-            self.tell()
+            self.show()
 
-    def differs(self, reason: str) -> None:
+    def add_difference(self, reason: str) -> None:
         """Notes why something is not on the platform as it is at the source."""
         with self._lock:
             if reason in self.reasons:
                 return
-            if len(self.reasons) < _MOST_REASONS:
+            if len(self.reasons) < _MAX_REASONS:
                 self.reasons.append(reason)
             else:
                 self.more_reasons += 1
@@ -69,19 +69,19 @@ class Tally:
 
     def line(self) -> str:
         """All of it in one line."""
-        seconds = max(time.monotonic() - self._begun, 0.001)
+        seconds = max(time.monotonic() - self._started_at, 0.001)
         text = (
             f"copied {self.runs:,} runs ({self.runs / seconds:,.1f}/s), {self.points:,} metric points, "
             f"{self.files:,} files ({size(self.bytes)}), {self.models + self.versions:,} models"
         )
-        return text + (f"; {self.passed_over:,} runs were already imported" if self.passed_over else "")
+        return text + (f"; {self.skipped:,} runs were already imported" if self.skipped else "")
 
-    def tell(self, is_last: bool = False) -> None:
+    def show(self, is_last: bool = False) -> None:
         """Shows how far it is, unless that was shown just now."""
         now = time.monotonic()
-        if not is_last and now - self._said < (_ON_TERMINAL if self._is_terminal else _IN_LOG):
+        if not is_last and now - self._shown_at < (_ON_TERMINAL if self._is_terminal else _IN_LOG):
             return
-        self._said = now
+        self._shown_at = now
         line = "platform: " + self.line()
         if self._is_terminal:
             # Spaces cover the rest of a longer line before.
@@ -90,7 +90,7 @@ class Tally:
         else:
             self._write(line + "\n")
 
-    def say(self, message: str) -> None:
+    def notify(self, message: str) -> None:
         """A message of its own, between lines of progress."""
         clear = "\r" + " " * self._width + "\r" if self._width else ""
         self._width = 0

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from .._client.transport import Refused
-from .ids import ORIGIN, WHOLE, pairs
+from .._client.transport import Rejected
+from .ids import COMPLETE, ORIGIN, pairs
 from .models import YES
 from .target import tags_of
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from .ids import Ids
     from .models import Models
-    from .progress import Tally
+    from .progress import Progress
     from .source import Source
     from .target import Platform
 
@@ -25,96 +25,100 @@ class Incomplete(Exception):
     """A version that has to wait for its files."""
 
 
-def origin_of(thing: Any) -> str:
+def origin_of(item: Any) -> str:
     """What tells a model or a version from a later one of the same name."""
-    version = getattr(thing, "version", None)
-    return f"{thing.name}{f'/{version}' if version else ''}@{thing.creation_timestamp}"
+    version = getattr(item, "version", None)
+    return f"{item.name}{f'/{version}' if version else ''}@{item.creation_timestamp}"
 
 
 class Registry:
     """Registered models."""
 
-    def __init__(self, source: Source, platform: Platform, tally: Tally, ids: Ids, models: Models) -> None:
+    def __init__(self, source: Source, platform: Platform, progress: Progress, ids: Ids, models: Models) -> None:
         self._source = source
         self._platform = platform
-        self._tally = tally
+        self._progress = progress
         self._ids = ids
         self._models = models
         # By model, versions that the platform has by their origin: their number, and whether they are whole.
-        self._there: dict[str, dict[str, tuple[int, bool]]] = {}
+        self._existing: dict[str, dict[str, tuple[int, bool]]] = {}
 
-    def learn(self) -> None:
+    def load_existing(self) -> None:
         """Finds out which versions the platform has."""
         for version in self._platform.versions():
             tags = tags_of(version)
             origin = tags.get(ORIGIN, f"number {version['version']}")
-            self._there.setdefault(version["name"], {})[origin] = (int(version["version"]), WHOLE in tags)
+            self._existing.setdefault(version["name"], {})[origin] = (int(version["version"]), COMPLETE in tags)
 
     def copy(self, model: Any, versions: list[Any]) -> bool:
         """Brings a model with its versions; whether all of it is there."""
         name, origin = model.name, origin_of(model)
-        there = self._place(model, origin)
-        if there is None:
+        existing = self._ensure(model, origin)
+        if existing is None:
             return False
         # Stores of MLflow disagree whether a version is a number or a text.
         numbers = {int(version.version): self._copy_version(version) for version in versions}
-        aliases = {alias["alias"] for alias in there.get("aliases", [])}
-        if WHOLE not in tags_of(there):
+        aliases = {alias["alias"] for alias in existing.get("aliases", [])}
+        if COMPLETE not in tags_of(existing):
             for alias, version in (model.aliases or {}).items():
                 # The platform's own aliases stay where they are.
                 number = numbers.get(int(version))
                 if alias not in aliases and number:
                     fields = {"name": name, "alias": alias, "version": str(number)}
-                    self._platform.ask("POST", "registered-models/alias", fields)
+                    self._platform.request("POST", "registered-models/alias", fields)
             if all(numbers.values()):
-                self._platform.ask("POST", "registered-models/set-tag", {"name": name, "key": WHOLE, "value": YES})
+                self._platform.request(
+                    "POST", "registered-models/set-tag", {"name": name, "key": COMPLETE, "value": YES}
+                )
         return all(numbers.values())
 
     def _find(self, name: str) -> Optional[dict[str, Any]]:
         try:
-            found = self._platform.ask("GET", "registered-models/get", {"name": name})
+            found = self._platform.request("GET", "registered-models/get", {"name": name})
             return dict(found["registered_model"])
-        except Refused as error:
+        except Rejected as error:
             if error.status == 404:
                 return None
             raise
 
-    def _place(self, model: Any, origin: str) -> Optional[dict[str, Any]]:
+    def _ensure(self, model: Any, origin: str) -> Optional[dict[str, Any]]:
         """The model on the platform, which is created unless it is there. None: it cannot be imported."""
         name = model.name
         tags = {**self._ids.tags(model.tags or {}), ORIGIN: origin}
-        there = self._find(name)
+        existing = self._find(name)
         try:
-            if there is None:
+            if existing is None:
                 fields = {"name": name, "description": model.description, "tags": pairs(tags)}
 
                 def find() -> Optional[dict[str, Any]]:
                     found = self._find(name)
                     return {"registered_model": found} if found else None
 
-                there = self._platform.create("registered-models/create", fields, find)["registered_model"]
-            if ORIGIN not in tags_of(there) and not self._there.get(name):
+                existing = self._platform.create("registered-models/create", fields, find)["registered_model"]
+            if ORIGIN not in tags_of(existing) and not self._existing.get(name):
                 # An empty one, of somebody or of a call that was cut off.
                 for key, value in tags.items():
-                    self._platform.ask("POST", "registered-models/set-tag", {"name": name, "key": key, "value": value})
-                if model.description and not there.get("description"):
+                    self._platform.request(
+                        "POST", "registered-models/set-tag", {"name": name, "key": key, "value": value}
+                    )
+                if model.description and not existing.get("description"):
                     fields = {"name": name, "description": model.description}
-                    self._platform.ask("PATCH", "registered-models/update", fields)
-            elif tags_of(there).get(ORIGIN) != origin:
-                self._tally.differs(
+                    self._platform.request("PATCH", "registered-models/update", fields)
+            elif tags_of(existing).get(ORIGIN) != origin:
+                self._progress.add_difference(
                     f"the platform already has a different model named {name!r}; rename one of them and import again"
                 )
                 return None
-        except Refused as error:
-            self._tally.differs(f"registered model {name!r}: {error}")
+        except Rejected as error:
+            self._progress.add_difference(f"registered model {name!r}: {error}")
             return None
-        return there
+        return existing
 
     def _copy_version(self, version: Any) -> Optional[int]:
         """The number of a version on the platform. None: it is not there, or not whole."""
         name, wanted, origin = version.name, int(version.version), origin_of(version)
-        there = self._there.setdefault(name, {})
-        number, is_whole = there.get(origin, (0, False))
+        existing = self._existing.setdefault(name, {})
+        number, is_complete = existing.get(origin, (0, False))
         try:
             # One with a lower number was to be deleted again, see below.
             if 0 < number < wanted:
@@ -122,27 +126,27 @@ class Registry:
                 number = 0
             if not number:
                 number = self._create(version, origin, wanted)
-                there[origin] = (number, False)
-            if not is_whole:
+                existing[origin] = (number, False)
+            if not is_complete:
                 stage = version.current_stage
                 if stage and stage != NO_STAGE:
                     fields = {"name": name, "version": str(number), "stage": stage}
-                    self._platform.ask("POST", "model-versions/transition-stage", fields)
-                fields = {"name": name, "version": str(number), "key": WHOLE, "value": YES}
-                self._platform.ask("POST", "model-versions/set-tag", fields)
-                there[origin] = (number, True)
-                self._tally.add(versions=1)
-        except (Refused, Incomplete) as error:
-            self._tally.differs(f"version {wanted} of {name}: {error}")
+                    self._platform.request("POST", "model-versions/transition-stage", fields)
+                fields = {"name": name, "version": str(number), "key": COMPLETE, "value": YES}
+                self._platform.request("POST", "model-versions/set-tag", fields)
+                existing[origin] = (number, True)
+                self._progress.add(versions=1)
+        except (Rejected, Incomplete) as error:
+            self._progress.add_difference(f"version {wanted} of {name}: {error}")
             return None
         if number != wanted:
-            self._tally.differs(
+            self._progress.add_difference(
                 f"version {wanted} of {name} is version {number} on the platform, where that number was already used"
             )
         return number
 
     def _delete(self, name: str, number: int) -> None:
-        self._platform.ask("DELETE", "model-versions/delete", {"name": name, "version": str(number)})
+        self._platform.request("DELETE", "model-versions/delete", {"name": name, "version": str(number)})
 
     def _create(self, version: Any, origin: str, wanted: int) -> int:
         fields = {
@@ -154,9 +158,9 @@ class Registry:
         }
 
         def find() -> Optional[dict[str, Any]]:
-            found = (one for one in self._platform.versions() if tags_of(one).get(ORIGIN) == origin)
-            one = next(found, None)
-            return {"model_version": one} if one else None
+            found = (item for item in self._platform.versions() if tags_of(item).get(ORIGIN) == origin)
+            item = next(found, None)
+            return {"model_version": item} if item else None
 
         while True:
             created = self._platform.create("model-versions/create", fields, find)["model_version"]
@@ -173,7 +177,7 @@ class Registry:
         id = getattr(version, "model_id", None) or (source[len(_MODEL) :] if source.startswith(_MODEL + "m-") else None)
         run = self._ids.runs.get(version.run_id or "")
         made_by = {"run_id": run.id if run else None}
-        if id and self._models.place(id):
+        if id and self._models.ensure(id):
             return {**made_by, **self._files_of_model(id)}
         if run:
             # Registered as it is found among the files of its run, by one of two addresses.
@@ -186,15 +190,15 @@ class Registry:
         # Its run is gone, or it never had one: the files become a logged model of their own.
         if origin not in self._ids.models:
             self._models.create(origin, "0", version.name, run.id if run else None, None)
-        if not self._ids.models[origin].whole:
+        if not self._ids.models[origin].complete:
             address = self._source.address(version.name, version.version)
-            of = f"version {version.version} of {version.name}"
-            self._models.fill(of, origin, address, "LOGGED_MODEL_READY")
+            label = f"version {version.version} of {version.name}"
+            self._models.fill(label, origin, address, "LOGGED_MODEL_READY")
         return {**made_by, **self._files_of_model(origin)}
 
     def _files_of_model(self, origin: str) -> dict[str, Any]:
         model = self._ids.models[origin]
-        if not model.whole:
+        if not model.complete:
             # A version never changes its files, so it would lack them for good.
             raise Incomplete("some of its files have not been imported yet")
         return {"source": _MODEL + model.id, "model_id": model.id}

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from .._client.transport import Refused
+from .._client.transport import Rejected
 from .batch import PARAMS, TAGS, Batch
-from .ids import ORIGIN, PARENT, UNFINISHED, WHOLE, Imported, pairs
+from .ids import COMPLETE, ORIGIN, PARENT, UNFINISHED, Imported, pairs
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from .files import Files
     from .ids import Ids
-    from .progress import Tally
+    from .progress import Progress
     from .source import Source
     from .target import Platform
 
@@ -21,7 +21,7 @@ NAME = "mlflow.runName"
 ENDED = ("FINISHED", "FAILED", "KILLED")
 # Values that are sent once more when a run goes on. The platform drops those that it has; the last call before a cut may
 # have stored them without noting them with the logged models that they are about.
-_SENT_AGAIN = 1000
+_RESENT_POINTS = 1000
 
 
 def end_of(run: Any) -> str:
@@ -36,11 +36,11 @@ def name_of(run: Any) -> str:
 
 def distinct(points: Iterator[Any]) -> Iterator[Any]:
     """Without repetitions that are side by side, as folders of MLflow have them: the platform keeps one of each."""
-    place: Optional[tuple[int, int]] = None
+    position: Optional[tuple[int, int]] = None
     seen: set[str] = set()
     for point in points:
-        if place != (point.timestamp, point.step):
-            place, seen = (point.timestamp, point.step), set()
+        if position != (point.timestamp, point.step):
+            position, seen = (point.timestamp, point.step), set()
         value = repr(point.value)
         if value not in seen:
             seen.add(value)
@@ -51,33 +51,39 @@ class Runs:
     """Runs of the experiments that are imported."""
 
     def __init__(
-        self, source: Source, platform: Platform, tally: Tally, ids: Ids, files: Files, experiments: dict[str, str]
+        self,
+        source: Source,
+        platform: Platform,
+        progress: Progress,
+        ids: Ids,
+        files: Files,
+        experiments: dict[str, str],
     ) -> None:
         self._source = source
         self._platform = platform
-        self._tally = tally
+        self._progress = progress
         self._ids = ids
         self._files = files
         # The platform's ids by those of the source.
         self._experiments = experiments
         # Metrics of logged models, by the run that has logged them.
-        self.measured: dict[str, list[tuple[str, Any]]] = {}
-        self.place_model: Callable[[str], Optional[str]] = lambda id: None
+        self.model_metrics: dict[str, list[tuple[str, Any]]] = {}
+        self.ensure_model: Callable[[str], Optional[str]] = lambda id: None
         # Runs that are named and not imported, and those whose parents are being looked for.
-        self._not_here: set[str] = set()
+        self._unresolved: set[str] = set()
 
-    def place(self, id: str, run: Any = None) -> Optional[str]:
+    def ensure(self, id: str, run: Any = None) -> Optional[str]:
         """The platform's id of a run, which is begun there unless it was. None: it is not among those imported."""
         with self._ids.lock:
-            return self._place(id, run)
+            return self._ensure(id, run)
 
-    def _place(self, id: str, run: Any) -> Optional[str]:
+    def _ensure(self, id: str, run: Any) -> Optional[str]:
         known = self._ids.runs.get(id)
         if known:
             return known.id
-        if run is None and id in self._not_here:
+        if run is None and id in self._unresolved:
             return None
-        self._not_here.add(id)
+        self._unresolved.add(id)
         run = run or self._source.run(id)
         experiment = run and self._experiments.get(run.info.experiment_id)
         if not experiment:
@@ -85,9 +91,9 @@ class Runs:
         tags = run.data.tags
         given = {ORIGIN: id}
         if PARENT in tags:
-            given[PARENT] = self.place(tags[PARENT]) or tags[PARENT]
+            given[PARENT] = self.ensure(tags[PARENT]) or tags[PARENT]
         if end_of(run) == UNFINISHED:
-            given[WHOLE] = UNFINISHED
+            given[COMPLETE] = UNFINISHED
         fields = {
             "experiment_id": experiment,
             "run_name": run.info.run_name or tags.get(NAME) or id,
@@ -101,34 +107,34 @@ class Runs:
             return {"run": found} if found else None
 
         info = self._platform.create("runs/create", fields, find)["run"]["info"]
-        self._ids.runs[id] = Imported(info["run_id"], info["artifact_uri"], given.get(WHOLE), is_new=True)
-        self._not_here.discard(id)
+        self._ids.runs[id] = Imported(info["run_id"], info["artifact_uri"], given.get(COMPLETE), is_new=True)
+        self._unresolved.discard(id)
         return self._ids.runs[id].id
 
     def copy(self, run: Any) -> None:
         """Brings a run as it is now. One that is there already is passed over."""
         try:
             self._copy(run)
-        except Refused as error:
-            self._tally.differs(f"{name_of(run)}: {error}")
+        except Rejected as error:
+            self._progress.add_difference(f"{name_of(run)}: {error}")
 
     def _copy(self, run: Any) -> None:
-        id, of, end = run.info.run_id, name_of(run), end_of(run)
+        id, label, end = run.info.run_id, name_of(run), end_of(run)
         known = self._ids.runs.get(id)
         if known and known.is_deleted:
-            self._tally.differs(f"{of} was deleted on the platform; restore {known.id} to get it back")
+            self._progress.add_difference(f"{label} was deleted on the platform; restore {known.id} to get it back")
             return
-        if known and known.whole == end != UNFINISHED:
-            self._tally.add(passed_over=1)
-            self._files.backfill(of, run.info.artifact_uri, known.files)
-            parent = known.parent and self.place(known.parent)
+        if known and known.complete == end != UNFINISHED:
+            self._progress.add(skipped=1)
+            self._files.backfill(label, run.info.artifact_uri, known.files)
+            parent = known.parent and self.ensure(known.parent)
             if parent:
-                self._platform.ask("POST", "runs/set-tag", {"run_id": known.id, "key": PARENT, "value": parent})
+                self._platform.request("POST", "runs/set-tag", {"run_id": known.id, "key": PARENT, "value": parent})
             return
-        new = self.place(id, run)
+        new = self.ensure(id, run)
         assert new is not None, "runs are read from experiments that are imported"
         known = self._ids.runs[id]
-        batch = Batch(self._platform, self._tally, new, of)
+        batch = Batch(self._platform, self._progress, new, label)
         # First, because tags may name the models that this places.
         self._copy_inputs(run, new)
         batch.pairs(PARAMS, run.data.params)
@@ -136,34 +142,34 @@ class Runs:
         self._copy_metrics(run, batch, known)
         batch.flush()
         # Files of a run that had not ended then may have changed and kept their size.
-        may_be_there = not known.is_new and known.whole is None
-        known.lacks_files = not self._files.copy(of, run.info.artifact_uri, known.files, may_be_there)
-        is_whole = batch.is_whole and not known.lacks_files
+        skip_existing = not known.is_new and known.complete is None
+        known.lacks_files = not self._files.copy(label, run.info.artifact_uri, known.files, skip_existing)
+        is_complete = batch.is_complete and not known.lacks_files
         state = {"run_id": new, "status": run.info.status, "run_name": run.info.run_name or None}
-        self._platform.ask("POST", "runs/update", {**state, "end_time": run.info.end_time})
-        if is_whole:
-            batch.pairs(TAGS, {WHOLE: end})
+        self._platform.request("POST", "runs/update", {**state, "end_time": run.info.end_time})
+        if is_complete:
+            batch.pairs(TAGS, {COMPLETE: end})
             batch.flush()
-            known.whole = end
+            known.complete = end
         known.is_new = False
-        self._tally.add(runs=1)
+        self._progress.add(runs=1)
 
     def _copy_metrics(self, run: Any, batch: Batch, known: Imported) -> None:
-        about: dict[tuple[str, int, int, str], list[Optional[dict[str, str]]]] = {}
-        for model, metric in self.measured.pop(run.info.run_id, ()):
-            new = self.place_model(model)
+        metadata: dict[tuple[str, int, int, str], list[Optional[dict[str, str]]]] = {}
+        for model, metric in self.model_metrics.pop(run.info.run_id, ()):
+            new = self.ensure_model(model)
             if new:
                 data = {"dataset_name": metric.dataset_name, "dataset_digest": metric.dataset_digest}
-                said = {"model_id": new, **{key: value for key, value in data.items() if value}}
-                place = (metric.key, metric.timestamp, metric.step, repr(metric.value))
-                about.setdefault(place, []).append(said)
+                output = {"model_id": new, **{key: value for key, value in data.items() if value}}
+                position = (metric.key, metric.timestamp, metric.step, repr(metric.value))
+                metadata.setdefault(position, []).append(output)
         nothing: list[Optional[dict[str, str]]] = [None]
         for key in run.data.metrics:
-            there = 0 if known.is_new else self._stored(known.id, key)
+            existing = 0 if known.is_new else self._stored(known.id, key)
             for at, point in enumerate(distinct(self._source.history(run.info.run_id, key))):
-                if at >= there - _SENT_AGAIN:
-                    place = (key, point.timestamp, point.step, repr(point.value))
-                    for model_and_data in about.get(place, nothing):
+                if at >= existing - _RESENT_POINTS:
+                    position = (key, point.timestamp, point.step, repr(point.value))
+                    for model_and_data in metadata.get(position, nothing):
                         batch.point(point, model_and_data)
 
     def _stored(self, run: str, key: str) -> int:
@@ -178,23 +184,23 @@ class Runs:
         datasets = [
             {
                 "dataset": {
-                    field: getattr(one.dataset, field)
+                    field: getattr(item.dataset, field)
                     for field in ("name", "digest", "source_type", "source", "schema", "profile")
-                    if getattr(one.dataset, field, None)
+                    if getattr(item.dataset, field, None)
                 },
-                "tags": [{"key": tag.key, "value": tag.value} for tag in one.tags or []],
+                "tags": [{"key": tag.key, "value": tag.value} for tag in item.tags or []],
             }
-            for one in getattr(inputs, "dataset_inputs", None) or []
+            for item in getattr(inputs, "dataset_inputs", None) or []
         ]
-        used = [{"model_id": self._model(one.model_id)} for one in getattr(inputs, "model_inputs", None) or []]
+        used = [{"model_id": self._model(item.model_id)} for item in getattr(inputs, "model_inputs", None) or []]
         made = [
-            {"model_id": self._model(one.model_id), "step": one.step}
-            for one in getattr(outputs, "model_outputs", None) or []
+            {"model_id": self._model(item.model_id), "step": item.step}
+            for item in getattr(outputs, "model_outputs", None) or []
         ]
         if datasets or used:
-            self._platform.ask("POST", "runs/log-inputs", {"run_id": new, "datasets": datasets, "models": used})
+            self._platform.request("POST", "runs/log-inputs", {"run_id": new, "datasets": datasets, "models": used})
         if made:
-            self._platform.ask("POST", "runs/outputs", {"run_id": new, "models": made})
+            self._platform.request("POST", "runs/outputs", {"run_id": new, "models": made})
 
     def _model(self, id: str) -> str:
-        return self.place_model(id) or id
+        return self.ensure_model(id) or id

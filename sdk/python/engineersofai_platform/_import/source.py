@@ -52,7 +52,7 @@ def check(source: str) -> str:
     return os.path.abspath(folder)
 
 
-def _keep_token(platform_token: Optional[str]) -> None:
+def _hide_platform_token(platform_token: Optional[str]) -> None:
     """Who uses the platform with MLflow has its token in MLflow's variable, from where the source would get it."""
     if platform_token and os.environ.get(_TOKEN) == platform_token:
         del os.environ[_TOKEN]
@@ -63,7 +63,7 @@ class Source:
 
     def __init__(self, source: str, platform_token: Optional[str] = None) -> None:
         uri = check(source)
-        _keep_token(platform_token)
+        _hide_platform_token(platform_token)
         # Newer versions of MLflow only open folders when they are told to.
         os.environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")
         os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")

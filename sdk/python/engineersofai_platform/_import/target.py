@@ -11,9 +11,9 @@ import threading
 import time
 from urllib.parse import quote, urlencode
 
-from .._client.transport import Client, Refused, Unreachable
+from .._client.transport import Client, Rejected, Unreachable
 from .._errors import PlatformError
-from .ids import ORIGIN, WHOLE, Imported
+from .ids import COMPLETE, ORIGIN, Imported
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,84 +22,84 @@ if TYPE_CHECKING:
 
     from .._settings import Server
     from .ids import Ids
-    from .progress import Tally
+    from .progress import Progress
 
 API = "/api/2.0/mlflow/"
 FILES = "/api/2.0/mlflow-artifacts/artifacts/"
 # Where the platform keeps files itself.
 OWN_FILES = "mlflow-artifacts:/"
 # A coordinator that is replaced or restarted answers again long before.
-PATIENCE_SECONDS = 180.0
+TIMEOUT_SECONDS = 180.0
 # The answer to a large file comes after it has been written to disk.
-_ANSWER_SECONDS = 300.0
+_RESPONSE_TIMEOUT_SECONDS = 300.0
 _RUNS_PER_PAGE = 500
 _MODELS_PER_PAGE = 500
 _VERSIONS_PER_PAGE = 10_000
 
 
-def tags_of(of: dict[str, Any]) -> dict[str, str]:
+def tags_of(entity: dict[str, Any]) -> dict[str, str]:
     """Tags of an answer."""
-    return {tag["key"]: tag.get("value", "") for tag in of.get("tags", [])}
+    return {tag["key"]: tag.get("value", "") for tag in entity.get("tags", [])}
 
 
 class Platform:
     """The server that gets everything."""
 
-    def __init__(self, server: Server, tally: Tally) -> None:
+    def __init__(self, server: Server, progress: Progress) -> None:
         self.url = server.url
         self._server = server
-        self._tally = tally
-        self._has_answered = False
+        self._progress = progress
+        self._has_responded = False
         self._is_waiting = False
         # A connection is for one thread.
-        self._of_thread = threading.local()
+        self._thread_local = threading.local()
         self._clients: list[Client] = []
 
     @property
     def _client(self) -> Client:
-        client: Optional[Client] = getattr(self._of_thread, "client", None)
+        client: Optional[Client] = getattr(self._thread_local, "client", None)
         if client is None:
-            client = self._of_thread.client = Client(self._server, answer_seconds=_ANSWER_SECONDS)
+            client = self._thread_local.client = Client(self._server, timeout_seconds=_RESPONSE_TIMEOUT_SECONDS)
             self._clients.append(client)
         return client
 
-    def _patiently(self, call: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    def _with_retries(self, call: Callable[[], dict[str, Any]]) -> dict[str, Any]:
         pause, waited = 0.5, 0.0
         while True:
             try:
-                answer = call()
-                self._has_answered = True
+                result_for = call()
+                self._has_responded = True
                 self._is_waiting = False
-                return answer
+                return result_for
             except Unreachable as error:
-                if not self._has_answered:
+                if not self._has_responded:
                     raise PlatformError(
                         f"no response from the platform at {self.url} ({error}); check the connection with `platform "
                         "whoami`"
                     ) from None
-                if waited >= PATIENCE_SECONDS:
+                if waited >= TIMEOUT_SECONDS:
                     raise PlatformError(
-                        f"the platform at {self.url} has not responded for {PATIENCE_SECONDS:.0f} s ({error}); run "
+                        f"the platform at {self.url} has not responded for {TIMEOUT_SECONDS:.0f} s ({error}); run "
                         "the same command again to resume"
                     ) from None
                 if not self._is_waiting:
                     self._is_waiting = True
-                    self._tally.say(f"waiting for the platform ({error})")
+                    self._progress.notify(f"waiting for the platform ({error})")
                 time.sleep(pause)
                 waited += pause
                 pause = min(pause * 2, 10.0)
-            except Refused as error:
+            except Rejected as error:
                 if error.status == 401:
                     raise PlatformError(f"the platform at {self.url} rejected the token ({error})") from None
                 raise
 
-    def ask(self, method: str, path: str, fields: Optional[dict[str, Any]] = None) -> dict[str, Any]:
+    def request(self, method: str, path: str, fields: Optional[dict[str, Any]] = None) -> dict[str, Any]:
         """An answer to a request that may be repeated; raises Refused."""
         if method == "GET":
             path, body = f"{path}?{urlencode(fields or {}, doseq=True)}", None
         else:
             body = json.dumps(fields or {}, allow_nan=False).encode()
-        return self._patiently(lambda: self._client.expect(method, API + path, body))
+        return self._with_retries(lambda: self._client.expect(method, API + path, body))
 
     def create(self, path: str, fields: dict[str, Any], find: Callable[[], Optional[dict[str, Any]]]) -> dict[str, Any]:
         """An answer to a request that must not be repeated: `find` looks for what a lost answer was about."""
@@ -112,15 +112,15 @@ class Platform:
             is_first = False
             return found or self._client.expect("POST", API + path, body)
 
-        return self._patiently(once)
+        return self._with_retries(once)
 
-    def pages(self, method: str, path: str, fields: dict[str, Any], of: str) -> Iterator[dict[str, Any]]:
+    def pages(self, method: str, path: str, fields: dict[str, Any], field: str) -> Iterator[dict[str, Any]]:
         """Everything that a search finds."""
         token = None
         while True:
-            answer = self.ask(method, path, {**fields, **({"page_token": token} if token else {})})
-            yield from answer.get(of, [])
-            token = answer.get("next_page_token")
+            result_for = self.request(method, path, {**fields, **({"page_token": token} if token else {})})
+            yield from result_for.get(field, [])
+            token = result_for.get("next_page_token")
             if not token:
                 return
 
@@ -138,30 +138,30 @@ class Platform:
         """Versions of all registered models."""
         return self.pages("GET", "model-versions/search", {"max_results": _VERSIONS_PER_PAGE}, "model_versions")
 
-    def learn(self, experiment: str, ids: Ids) -> None:
+    def load_existing(self, experiment: str, ids: Ids) -> None:
         """Finds out what earlier imports have brought into an experiment."""
         for run in self.runs(experiment):
             tags = tags_of(run.get("data", {}))
             if ORIGIN in tags:
-                ids.learn_run(tags[ORIGIN], run["info"], tags)
+                ids.add_existing_run(tags[ORIGIN], run["info"], tags)
         for model in self.models(experiment):
             info = model["info"]
             tags = tags_of(info)
             if ORIGIN in tags:
-                ids.models[tags[ORIGIN]] = Imported(info["model_id"], info["artifact_uri"], tags.get(WHOLE))
+                ids.models[tags[ORIGIN]] = Imported(info["model_id"], info["artifact_uri"], tags.get(COMPLETE))
 
-    def find(self, path: str, of: str, experiment: str, origin: str) -> Optional[dict[str, Any]]:
+    def find(self, path: str, field: str, experiment: str, origin: str) -> Optional[dict[str, Any]]:
         """The run or logged model that has this origin."""
         fields = {"experiment_ids": [experiment], "filter": f"tags.`{ORIGIN}` = '{origin}'"}
-        return next(self.pages("POST", path, fields, of), None)
+        return next(self.pages("POST", path, fields, field), None)
 
     def files(self, uri: str, folder: str = "") -> dict[str, int]:
         """Sizes of all files below an artifact URI, by path."""
         found: dict[str, int] = {}
         path = uri[len(OWN_FILES) :] + ("/" + folder if folder else "")
         query = urlencode({"path": path})
-        answer = self._patiently(lambda: self._client.expect("GET", f"{FILES[:-1]}?{query}"))
-        for entry in answer.get("files", []):
+        result_for = self._with_retries(lambda: self._client.expect("GET", f"{FILES[:-1]}?{query}"))
+        for entry in result_for.get("files", []):
             inner = f"{folder}/{entry['path']}" if folder else entry["path"]
             if entry.get("is_dir"):
                 found.update(self.files(uri, inner))
@@ -171,13 +171,13 @@ class Platform:
 
     def send(self, uri: str, path: str, file: BinaryIO, length: int) -> None:
         """Keeps a file below an artifact URI; raises Refused."""
-        place = FILES + quote(uri[len(OWN_FILES) :] + "/" + path, safe="/")
+        url = FILES + quote(uri[len(OWN_FILES) :] + "/" + path, safe="/")
 
         def put() -> dict[str, Any]:
             file.seek(0)
-            return self._client.expect("PUT", place, file, length, "application/octet-stream")
+            return self._client.expect("PUT", url, file, length, "application/octet-stream")
 
-        self._patiently(put)
+        self._with_retries(put)
 
     def close(self) -> None:
         """Ends all connections."""

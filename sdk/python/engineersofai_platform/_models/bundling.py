@@ -44,7 +44,7 @@ class Code:
         kind = value if hasattr(value, "__qualname__") else type(value)
         name = getattr(kind, "__module__", None) or "builtins"
         if name == "__main__":
-            self._add_of_script(str(getattr(kind, "__qualname__", "")).partition(".")[0])
+            self._add_script_name(str(getattr(kind, "__qualname__", "")).partition(".")[0])
         else:
             self._add_module(name)
 
@@ -73,7 +73,7 @@ class Code:
             self._installed_from_folders = set(requirements.modules_from_folders())
         return self._installed_from_folders
 
-    def _add_of_script(self, name: str) -> None:
+    def _add_script_name(self, name: str) -> None:
         main = sys.modules.get("__main__")
         if main is None or name in self.script_names:
             return
@@ -87,16 +87,16 @@ class Code:
             for imported in _imports(statement, main):
                 self._add_module(imported)
 
-    def keep(self, folder: str) -> list[dict[str, Any]]:
+    def copy_to(self, folder: str) -> list[dict[str, Any]]:
         """Copies the project's files into the model's folder; returns what the manifest says of them."""
         sources: list[dict[str, Any]] = []
         for name, path in self.files.items():
             is_package = os.path.basename(path) == "__init__.py"
-            place = name.replace(".", "/") + ("/__init__.py" if is_package else ".py")
-            place = "source/" + (os.path.basename(path) if name == "__main__" else place)
-            os.makedirs(os.path.dirname(os.path.join(folder, place)), exist_ok=True)
-            shutil.copy(path, os.path.join(folder, place))
-            sources.append({"module": name, "path": place})
+            location = name.replace(".", "/") + ("/__init__.py" if is_package else ".py")
+            location = "source/" + (os.path.basename(path) if name == "__main__" else location)
+            os.makedirs(os.path.dirname(os.path.join(folder, location)), exist_ok=True)
+            shutil.copy(path, os.path.join(folder, location))
+            sources.append({"module": name, "path": location})
         if self.script_names and "__main__" not in self.files:
             os.makedirs(os.path.join(folder, "source"), exist_ok=True)
             with open(os.path.join(folder, "source", "notebook.py"), "w", encoding="utf-8") as file:
@@ -108,7 +108,7 @@ class Code:
         return sources
 
 
-def code_of(model: Any, looks_inside: bool) -> Code:
+def code_of(model: Any, traverse: bool) -> Code:
     """What the class of a model needs, and with `looks_inside` all that the model is made of."""
     code = Code()
     for kind in type(model).__mro__:
@@ -121,26 +121,26 @@ def code_of(model: Any, looks_inside: bool) -> Code:
                 if hasattr(value, "__code__") and value.__name__ != "<lambda>":
                     # An activation and the like.
                     code.add(value)
-    if looks_inside:
+    if traverse:
         try:
-            _Reader(code).dump(model)
+            _ObjectWalker(code).dump(model)
         except Exception:
             # What cannot be looked through cannot be pickled either; whoever saves it says so.
             pass
     return code
 
 
-class _Nowhere:
+class _NullWriter:
     def write(self, content: Any) -> int:
         return len(content)
 
 
-class _Reader(pickle.Pickler):
+class _ObjectWalker(pickle.Pickler):
     """Sees all that pickling a model comes by, and writes nothing."""
 
     def __init__(self, code: Code) -> None:
         # Numbers in large arrays stay where they are.
-        super().__init__(_Nowhere(), protocol=5, buffer_callback=lambda buffer: None)
+        super().__init__(_NullWriter(), protocol=5, buffer_callback=lambda buffer: None)
         self._code = code
 
     def reducer_override(self, value: Any) -> Any:
@@ -175,15 +175,15 @@ def _parsed(path: str) -> ast.Module:
 
 def _cells(main: ModuleType) -> str:
     """The cells of a notebook that have run, without those that are no Python."""
-    kept = []
+    retained = []
     for cell in getattr(main, "In", None) or []:
         lines = [line for line in str(cell).splitlines() if not line.lstrip().startswith(("%", "!", "?"))]
         try:
             ast.parse("\n".join(lines))
         except (ValueError, SyntaxError):
             continue
-        kept += lines
-    return "\n".join(kept) + "\n"
+        retained += lines
+    return "\n".join(retained) + "\n"
 
 
 def _imports(tree: ast.AST, module: ModuleType) -> Iterator[str]:
@@ -204,13 +204,13 @@ def needed(tree: ast.Module, name: str, names: set[str]) -> Iterator[ast.stmt]:
     """Statements of a script by which a name of it is defined, and all names that those use; adds to `names`."""
     statements: dict[str, list[ast.stmt]] = {}
     for statement in tree.body:
-        for one in bound(statement):
-            statements.setdefault(one, []).append(statement)
+        for item in bound(statement):
+            statements.setdefault(item, []).append(statement)
     waiting = [name]
-    for one in waiting:
-        if one in statements and one not in names:
-            names.add(one)
-            for statement in statements[one]:
+    for item in waiting:
+        if item in statements and item not in names:
+            names.add(item)
+            for statement in statements[item]:
                 yield statement
                 waiting += used(statement)
 
@@ -229,7 +229,7 @@ def bound(statement: ast.stmt) -> Iterator[str]:
         parts = [statement.body, statement.orelse]
         if isinstance(statement, ast.Try):
             parts += [handler.body for handler in statement.handlers]
-        yield from (one for part in parts for inner in part for one in bound(inner))
+        yield from (item for part in parts for inner in part for item in bound(inner))
 
 
 def used(statement: ast.stmt) -> list[str]:

@@ -14,7 +14,7 @@ import zlib
 from bisect import bisect_left, bisect_right
 from collections import Counter
 
-from .._errors import PlatformError, say
+from .._errors import PlatformError, notify
 from .signatures import plain
 
 TYPE_CHECKING = False
@@ -24,59 +24,61 @@ if TYPE_CHECKING:
 
 FILE = "reference.json"
 # Fewer would make every later day look different.
-LEAST_ROWS = 100
+MIN_ROWS = 100
 # Rows that are looked at: a share is then known to half a percent.
-MOST_ROWS = 10_000
-MOST_COLUMNS = 200
+MAX_ROWS = 10_000
+MAX_COLUMNS = 200
 # Numbers of a column that are kept for tests that want values and not shares.
 SAMPLE_VALUES = 1000
 # As many as numbers have bins. More would need more rows each minute to tell a change from chance.
-MOST_CATEGORIES = 10
+MAX_CATEGORIES = 10
 CATEGORY_CHARACTERS = 100
 # Categories that are not listed are counted in this many hash buckets.
 BUCKETS = 10
 # Dates, months and durations. New ones appear every day, which is not drift.
 _TIME = re.compile(r"(\d{1,4}[-/.]\d\d?[-/.]\d{1,4}|(19|20)\d\d(-\d\d|[01]\d[0-3]\d)|-?\d+ days)([ T].*)?")
 
-ALLOWED = f"a DataFrame, an array of one or two dimensions or a list of rows, with at least {LEAST_ROWS} rows"
+ALLOWED = f"a DataFrame, an array of one or two dimensions or a list of rows, with at least {MIN_ROWS} rows"
 
 
-def profile(reference: Any, answers: Any = None, *, example: Any = None) -> dict[str, Any]:
+def profile(reference: Any, predictions: Any = None, *, example: Any = None) -> dict[str, Any]:
     """Columns of the inputs, in the order in which the model takes them, and of the answers."""
     try:
         described: dict[str, Any] = {
             "rows": _length(reference, "reference"),
-            "inputs": _described(reference, _fitting(reference, example), "reference"),
+            "inputs": _described(reference, _input_names(reference, example), "reference"),
             "answers": [],
         }
-        if answers is not None:
-            described["answers"] = _described(answers, _names(answers, "reference_answers"), "reference_answers")
+        if predictions is not None:
+            described["answers"] = _described(
+                predictions, _names(predictions, "reference_answers"), "reference_answers"
+            )
     except PlatformError:
         raise
     except Exception as error:  # whatever an exotic array raises when it is read
         raise PlatformError(
             f"the reference cannot be read ({type(error).__name__}: {error}); expected {ALLOWED}"
         ) from error
-    unwatched = [one["name"] for one in described["inputs"] if not is_watched(one)]
-    if unwatched:
-        say(
+    unmonitored = [item["name"] for item in described["inputs"] if not is_monitored(item)]
+    if unmonitored:
+        notify(
             "these columns are not monitored for drift, because they hold dates or mostly unique values: "
-            f"{', '.join(name or 'the input' for name in unwatched)}"
+            f"{', '.join(name or 'the input' for name in unmonitored)}"
         )
     return described
 
 
-def answers_of(model: Any, reference: Any, example: Any) -> Any:
+def predictions_of(model: Any, reference: Any, example: Any) -> Any:
     """What the model answers to some rows of its reference; None where it cannot be asked like that."""
     predict = getattr(model, "predict", None)
     if not callable(predict):
         return None
     try:
-        rows = _taken(reference, _chosen(_length(reference, "reference"), SAMPLE_VALUES))
-        answers = plain(predict(rows[list(example.columns)] if _is_table(rows) and _is_table(example) else rows))
+        rows = _select_rows(reference, _sample_indices(_length(reference, "reference"), SAMPLE_VALUES))
+        predictions = plain(predict(rows[list(example.columns)] if _is_table(rows) and _is_table(example) else rows))
     except Exception:  # some models want other inputs in predict; the columns alone are worth watching
         return None
-    return answers if isinstance(answers, list) and len(answers) >= LEAST_ROWS else None
+    return predictions if isinstance(predictions, list) and len(predictions) >= MIN_ROWS else None
 
 
 def _is_table(value: Any) -> bool:
@@ -92,20 +94,20 @@ def _length(value: Any, what: str) -> int:
     else:
         given = f"an array of shape {list(shape)}" if shape is not None else type(value).__name__
         raise PlatformError(f"{what} is {given}; expected {ALLOWED}")
-    if count < LEAST_ROWS:
+    if count < MIN_ROWS:
         raise PlatformError(f"{what} has {count} rows; expected {ALLOWED}")
     return count
 
 
-def _chosen(count: int, most: int = MOST_ROWS) -> list[int]:
+def _sample_indices(count: int, limit: int = MAX_ROWS) -> list[int]:
     """Places of the rows that are looked at: the same each time, from all over."""
-    return list(range(count)) if count <= most else sorted(random.Random(0).sample(range(count), most))
+    return list(range(count)) if count <= limit else sorted(random.Random(0).sample(range(count), limit))
 
 
-def _taken(value: Any, places: list[int]) -> Any:
+def _select_rows(value: Any, indices: list[int]) -> Any:
     if isinstance(value, (list, tuple)):
-        return [value[place] for place in places]
-    return value.iloc[places] if hasattr(value, "iloc") else value[places]
+        return [value[index] for index in indices]
+    return value.iloc[indices] if hasattr(value, "iloc") else value[indices]
 
 
 def _names(value: Any, what: str) -> list[str]:
@@ -118,14 +120,14 @@ def _names(value: Any, what: str) -> list[str]:
         return names
     shape = getattr(value, "shape", None)
     if shape is not None:
-        return [str(place) for place in range(shape[1])] if len(shape) == 2 else [""]
+        return [str(index) for index in range(shape[1])] if len(shape) == 2 else [""]
     first = plain(value[0]) if isinstance(value, (list, tuple)) and value else None
     if isinstance(first, dict):
         return list(first)
-    return [str(place) for place in range(len(first))] if isinstance(first, list) else [""]
+    return [str(index) for index in range(len(first))] if isinstance(first, list) else [""]
 
 
-def _fitting(reference: Any, example: Any) -> list[str]:
+def _input_names(reference: Any, example: Any) -> list[str]:
     """The columns that the model takes, in its order: a training table often has more."""
     given = _names(reference, "reference")
     if example is None:
@@ -148,35 +150,35 @@ def _fitting(reference: Any, example: Any) -> list[str]:
 
 
 def _described(value: Any, names: list[str], what: str) -> list[dict[str, Any]]:
-    if len(names) > MOST_COLUMNS:
-        say(f"only the first {MOST_COLUMNS} of {len(names)} columns of {what} are monitored for drift")
-        names = names[:MOST_COLUMNS]
-    taken = _taken(value, _chosen(_length(value, what)))
+    if len(names) > MAX_COLUMNS:
+        notify(f"only the first {MAX_COLUMNS} of {len(names)} columns of {what} are monitored for drift")
+        names = names[:MAX_COLUMNS]
+    taken = _select_rows(value, _sample_indices(_length(value, what)))
     if _is_table(value):
         by_name = {str(name): name for name in value.columns}
         columns = [taken[by_name[name]] for name in names]
-        return [column(name, [_cell(cell) for cell in one.to_list()]) for name, one in zip(names, columns)]
+        return [column(name, [_cell(cell) for cell in item.to_list()]) for name, item in zip(names, columns)]
     if len(getattr(taken, "shape", ())) == 2:
-        taken = taken[:, :MOST_COLUMNS]
+        taken = taken[:, :MAX_COLUMNS]
     # Sparse matrices list nothing by themselves.
     rows = plain(taken.toarray() if hasattr(taken, "toarray") else taken)
-    return [column(name, [value_of(row, name, place) for row in rows]) for place, name in enumerate(names)]
+    return [column(name, [value_of(row, name, index) for row in rows]) for index, name in enumerate(names)]
 
 
 def _cell(value: Any) -> Any:
     return plain(float(value) if type(value).__name__ == "Decimal" else value)
 
 
-def value_of(row: Any, name: str, place: int) -> Any:
+def value_of(row: Any, name: str, index: int) -> Any:
     """What a row has in a column, however the row is written; None: nothing."""
     if isinstance(row, dict):
         return row.get(name)
     if isinstance(row, list):
-        return row[place] if place < len(row) else None
-    return row if place == 0 else None
+        return row[index] if index < len(row) else None
+    return row if index == 0 else None
 
 
-def is_watched(described: dict[str, Any]) -> bool:
+def is_monitored(described: dict[str, Any]) -> bool:
     """Whether a column can be seen to move: names and free text differ in each row, as they always did."""
     return (
         described["kind"] == "number" or bool(described["values"]) or "tail" in described or described["shares"][-1] > 0
@@ -197,11 +199,11 @@ def column(name: str, values: list[Any]) -> dict[str, Any]:
         described["sample"] = sorted(random.Random(0).sample(numbers, min(len(numbers), SAMPLE_VALUES)))
     else:
         frequencies = Counter(category_of(value) or "" for value in present)
-        common = frequencies.most_common(MOST_CATEGORIES)
+        common = frequencies.most_common(MAX_CATEGORIES)
         # What few rows share says who somebody is, and not how people are.
-        kept = [text for text, times in common if times > 1 and times * 100 >= len(values)]
-        described.update(kind="category", values=kept)
-        tail = _tail({text: times for text, times in frequencies.items() if text not in kept})
+        retained = [text for text, times in common if times > 1 and times * 100 >= len(values)]
+        described.update(kind="category", values=retained)
+        tail = _tail({text: times for text, times in frequencies.items() if text not in retained})
         if tail is not None:
             described["tail"] = tail
             tail["counts"] = tail_counts(described, values)
@@ -286,11 +288,11 @@ def counted(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
             number = number_of(value)
             counts[-1 if number is None else bisect_left(edges, number)] += 1
         return counts
-    places = {text: place for place, text in enumerate(described["values"])}
-    counts = [0] * (len(places) + 2)
+    indices = {text: index for index, text in enumerate(described["values"])}
+    counts = [0] * (len(indices) + 2)
     for value in values:
         text = category_of(value)
-        counts[-1 if text is None else places.get(text, len(places))] += 1
+        counts[-1 if text is None else indices.get(text, len(indices))] += 1
     return counts
 
 
@@ -300,12 +302,12 @@ def bins(described: dict[str, Any]) -> list[str]:
         return [*(repr(text) for text in described["values"]), "other values", "missing values"]
     edges = [-math.inf, *described["edges"], math.inf]
     words = []
-    for place, (low, high) in enumerate(zip(edges, edges[1:])):
+    for index, (low, high) in enumerate(zip(edges, edges[1:])):
         if math.nextafter(low, math.inf) == high:
             words.append(f"{high:.6g}")
             continue
-        above = f" above {low:.6g}" if place else ""
-        is_below = place + 2 < len(edges) and math.nextafter(high, math.inf) == edges[place + 2]
-        limit = f" below {edges[place + 2]:.6g}" if is_below else f" up to {high:.6g}"
+        above = f" above {low:.6g}" if index else ""
+        is_below = index + 2 < len(edges) and math.nextafter(high, math.inf) == edges[index + 2]
+        limit = f" below {edges[index + 2]:.6g}" if is_below else f" up to {high:.6g}"
         words.append("values" + above + (limit if high < math.inf else ""))
     return [*words, "missing values"]

@@ -80,14 +80,14 @@ def modules_of(model: Any) -> list[str]:
     return found
 
 
-def choose(model: Any, asked: Optional[str]) -> Framework:
+def choose(model: Any, requested: Optional[str]) -> Framework:
     """The framework asked for, or the one that the classes of the model belong to."""
     names = ", ".join(framework.name for framework in FRAMEWORKS)
-    if asked is not None:
+    if requested is not None:
         for framework in FRAMEWORKS:
-            if asked in (framework.name, *framework.modules):
+            if requested in (framework.name, *framework.modules):
                 return framework
-        raise PlatformError(f"framework={asked!r} is unknown; expected one of {names}")
+        raise PlatformError(f"framework={requested!r} is unknown; expected one of {names}")
     if isinstance(model, (str, os.PathLike)):
         raise PlatformError(f"{os.fspath(model)!r} is a path; name its framework with framework=, one of {names}")
     if getattr(model, MARK, False) is True and not isinstance(model, type):
@@ -122,23 +122,23 @@ def _copy(source: str, folder: str) -> dict[str, Any]:
     elif os.path.isfile(source):
         shutil.copy(source, folder)
         # Large ONNX models keep their weights beside them, as model.onnx.data or model.onnx_data.
-        beside, name = os.path.dirname(os.path.abspath(source)), os.path.basename(source)
-        for other in os.listdir(beside) if name.endswith(".onnx") else []:
-            if other.startswith(name) and other != name and os.path.isfile(os.path.join(beside, other)):
-                shutil.copy(os.path.join(beside, other), folder)
+        parent, name = os.path.dirname(os.path.abspath(source)), os.path.basename(source)
+        for other in os.listdir(parent) if name.endswith(".onnx") else []:
+            if other.startswith(name) and other != name and os.path.isfile(os.path.join(parent, other)):
+                shutil.copy(os.path.join(parent, other), folder)
     else:
         raise PlatformError(f"no file or folder {source!r} in {os.getcwd()}; give the path of a saved model")
     return {"format": "files", "path": os.path.basename(os.path.abspath(source))}
 
 
-def _classes(model: Any, most: int = 1000) -> dict[str, Any]:
+def _classes(model: Any, limit: int = 1000) -> dict[str, Any]:
     from . import signatures
 
     try:
         classes = signatures.plain(model.classes_)
     except Exception:  # not fitted, or not a classifier
         return {}
-    return {"classes": classes} if isinstance(classes, list) and len(classes) <= most else {}
+    return {"classes": classes} if isinstance(classes, list) and len(classes) <= limit else {}
 
 
 def _save_sklearn(model: Any, folder: str) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 
-from .._errors import PlatformError, reason, say
+from .._errors import PlatformError, notify, reason
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ _TASKS = {
     "ForSemanticSegmentation": "image-segmentation",
 }
 # The same of a model that hears.
-_SOUND_TASKS = {
+_AUDIO_TASKS = {
     "ForCTC": "automatic-speech-recognition",
     "ForConditionalGeneration": "automatic-speech-recognition",
     "ForSequenceClassification": "audio-classification",
@@ -45,20 +45,20 @@ def unwrapped(model: Any, tokenizer: Any) -> tuple[Any, Any]:
     if tokenizer is not None or not hasattr(model, "config") or not hasattr(model, "save_pretrained"):
         return model, tokenizer
     is_network = any(kind.__name__ == "PreTrainedModel" for kind in type(model).__mro__) or _module(model) == "peft"
-    return model, _found_beside(model) if is_network else None
+    return model, _find_preprocessor(model) if is_network else None
 
 
-def _takes(model: Any) -> str:
+def _modality(model: Any) -> str:
     """What a network computes with: the numbers of a text, of sound or of pictures."""
     name = str(getattr(model, "main_input_name", "input_ids"))
     return {"input_ids": "text", "input_features": "sound", "input_values": "sound"}.get(name, "pictures")
 
 
-def _found_beside(model: Any) -> Any:
+def _find_preprocessor(model: Any) -> Any:
     import transformers  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     origin = str(getattr(model.config, "_name_or_path", "") or "")
-    takes = _takes(model)
+    takes = _modality(model)
     takes_text = takes == "text"
     kinds: dict[str, tuple[Any, str]] = {
         "text": (transformers.AutoTokenizer, "tokenizer"),
@@ -76,9 +76,9 @@ def _found_beside(model: Any) -> Any:
         # Another one was trained with: its tokens would mean other words.
         found = None
     if found is not None:
-        say(f"saved with the {named} of {origin}")
+        notify(f"saved with the {named} of {origin}")
     elif takes_text:
-        say("the model was saved without a tokenizer and accepts only token ids; pass tokenizer= to accept text")
+        notify("the model was saved without a tokenizer and accepts only token ids; pass tokenizer= to accept text")
     return found
 
 
@@ -115,7 +115,7 @@ def save(model: Any, folder: str) -> dict[str, Any]:
 
 def _task_of(model: Any) -> dict[str, Any]:
     name = type(model).__name__
-    tasks = _SOUND_TASKS if _takes(model) == "sound" else _TASKS
+    tasks = _AUDIO_TASKS if _modality(model) == "sound" else _TASKS
     found = next((task for end, task in tasks.items() if name.endswith(end)), None)
     return {"task": found} if found else {}
 
@@ -154,32 +154,32 @@ def _save_diffusers(model: Any, folder: str) -> dict[str, Any]:
 
 def options_of(pipeline: Any) -> dict[str, Any]:
     """What a pipeline was made with beside its model: `top_k`, `aggregation_strategy` and their like."""
-    kept: dict[str, dict[str, Any]] = {}
+    retained: dict[str, dict[str, Any]] = {}
     for part in ("preprocess", "forward", "postprocess"):
-        kept[part] = {}
+        retained[part] = {}
         for name, value in (getattr(pipeline, f"_{part}_params", None) or {}).items():
             if name == "tokenizer":
                 # Its own.
                 continue
             if hasattr(value, "name") and hasattr(type(value), "__members__"):
                 kind = type(value)
-                kept[part][name] = {"enumeration": f"{kind.__module__}.{kind.__name__}", "member": value.name}
+                retained[part][name] = {"enumeration": f"{kind.__module__}.{kind.__name__}", "member": value.name}
                 continue
             try:
-                kept[part][name] = json.loads(json.dumps(value))
+                retained[part][name] = json.loads(json.dumps(value))
             except (TypeError, ValueError) as error:
                 if not hasattr(value, "to_dict"):
-                    say(f"the pipeline's option {name} was not saved: {reason(error)}")
+                    notify(f"the pipeline's option {name} was not saved: {reason(error)}")
     generation = getattr(pipeline, "generation_config", None)
     if hasattr(pipeline, "_generate_kwargs"):
         # From the fifth release on: what was asked for, and nothing that is usual.
-        asked = dict(pipeline._generate_kwargs)
-        config = asked.pop("generation_config", None)
-        known = {**(config.to_diff_dict() if config is not None else {}), **asked}
-        kept["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}
+        requested = dict(pipeline._generate_kwargs)
+        config = requested.pop("generation_config", None)
+        known = {**(config.to_diff_dict() if config is not None else {}), **requested}
+        retained["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}
     elif generation is not None:
         # All of it: what is usual for the model is not what is usual for its pipeline.
         config = json.loads(generation.to_json_string(use_diff=False))
         known = {name: value for name, value in config.items() if not name.startswith("_")}
-        kept["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}
-    return {part: options for part, options in kept.items() if options}
+        retained["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}
+    return {part: options for part, options in retained.items() if options}

@@ -10,8 +10,8 @@ from __future__ import annotations
 import itertools
 import re
 
-from .._errors import say
-from .signatures import MOST_CATEGORIES, describe, objects, plain
+from .._errors import notify
+from .signatures import MAX_CATEGORIES, describe, objects, plain
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,30 +19,30 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
     # A signature's inputs, or None for anything, and rows that fit it.
-    Proposal = tuple[Optional[dict[str, Any]], list[Any]]
+    InputCandidate = tuple[Optional[dict[str, Any]], list[Any]]
 
-TEXTS: Proposal = ({"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}, ["a good day"])
+TEXTS: InputCandidate = ({"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}, ["a good day"])
 # What a model was fitted with as numbers may have been true and false, and it does not keep which.
 NUMBER = {"dtype": "float64", "booleans": True}
 # Sides of the pictures that networks are made for, most common ones first.
-SIDES = (224, 32, 28, 64, 96, 128, 256, 299, 384, 512)
+IMAGE_SIZES = (224, 32, 28, 64, 96, 128, 256, 299, 384, 512)
 # Columns of which nothing is known: each may hold something else than the others.
-MOST_GUESSED = 3
+MAX_GUESSED_COLUMNS = 3
 # Such columns that are tried one by one for whether they take anything.
-MOST_TRIED = 20
+MAX_PROBED_COLUMNS = 20
 # Parts of a network that are looked at for what it begins with.
-MOST_PARTS = 3
+MAX_INSPECTED_LAYERS = 3
 # Frameworks whose models answer a row at once and change nothing by it.
-_TRIED_AT_ONCE = {"sklearn", "imblearn", "xgboost", "lightgbm", "catboost"}
+_SAFE_TO_PROBE = {"sklearn", "imblearn", "xgboost", "lightgbm", "catboost"}
 
 
 def _modules(model: Any) -> set[str]:
     return {(getattr(kind, "__module__", "") or "").partition(".")[0] for kind in type(model).__mro__}
 
 
-def is_tried_at_once(model: Any) -> bool:
+def is_safe_to_probe(model: Any) -> bool:
     """Whether the model answers a row wherever it is, and changes nothing by it."""
-    return callable(getattr(model, "predict", None)) and bool(_modules(model) & _TRIED_AT_ONCE)
+    return callable(getattr(model, "predict", None)) and bool(_modules(model) & _SAFE_TO_PROBE)
 
 
 def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optional[dict[str, Any]], Optional[list[Any]]]:
@@ -50,59 +50,60 @@ def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optiona
     only whoever serves it can try. Says when an example is needed."""
     from ..server.schema.inputs import Inputs
 
-    if not is_tried_at_once(model):
+    if not is_safe_to_probe(model):
         return None, None
     predict = model.predict
     failure = ""
 
-    def answers(described: Any, rows: list[Any]) -> Any:
+    def call_model(described: Any, rows: list[Any]) -> Any:
         taken = Inputs(described)
         return predict(taken.build([taken.read(rows)]))
 
-    for described, rows in proposals(model):
+    for described, rows in candidates(model):
         try:
-            outputs = describe(answers(described, rows))
-            return {"inputs": settled(described, rows, answers), "outputs": outputs}, rows
+            outputs = describe(call_model(described, rows))
+            return {"inputs": resolve_guesses(described, rows, call_model), "outputs": outputs}, rows
         except Exception as error:  # whatever a model raises that takes something else
             failure = failure or f" ({type(error).__name__}: {error})".partition("\n")[0]
     if is_quiet:
         return None, None
-    say(
+    notify(
         f"model {name!r} has no known input signature{failure}: it cannot be validated before it is served; register "
         "it with example=, a few rows of its input"
     )
     return None, None
 
 
-def settled(described: Any, rows: list[Any], answers: Callable[[Any, list[Any]], Any]) -> Any:
+def resolve_guesses(described: Any, rows: list[Any], call_model: Callable[[Any, list[Any]], Any]) -> Any:
     """The description of inputs that the model has answered. Of a guessed column it says what it holds only if the
     model takes nothing else there: some take numbers and text alike."""
     columns = (described or {}).get("columns", [])
-    guessed = [place for place, column in enumerate(columns) if column.get("is_guessed")]
+    guessed = [index for index, column in enumerate(columns) if column.get("is_guessed")]
     if not guessed:
         return described
-    settled = [{name: value for name, value in column.items() if name != "is_guessed"} for column in columns]
+    resolved = [{name: value for name, value in column.items() if name != "is_guessed"} for column in columns]
 
-    def takes_anything(places: list[int]) -> bool:
+    def takes_anything(indices: list[int]) -> bool:
         other = [
-            {**one, "dtype": "object", "holds": "anything"} if at in places else one for at, one in enumerate(settled)
+            {**item, "dtype": "object", "holds": "anything"} if at in indices else item
+            for at, item in enumerate(resolved)
         ]
-        row = [("a" if value != "a" else 1.0) if at in places else value for at, value in enumerate(rows[0])]
+        row = [("a" if value != "a" else 1.0) if at in indices else value for at, value in enumerate(rows[0])]
         try:
-            answers({"kind": "table", "columns": other}, [row])
+            call_model({"kind": "table", "columns": other}, [row])
         except Exception:  # whatever a model raises that takes something else
             return False
         return True
 
     loose = guessed if takes_anything(guessed) else []
-    if not loose and 1 < len(guessed) <= MOST_TRIED:
-        loose = [place for place in guessed if takes_anything([place])]
-    for place in loose:
-        settled[place] = {"name": settled[place]["name"], "dtype": "object", "holds": "anything"}
-    return {"kind": "table", "columns": settled}
+    if not loose and 1 < len(guessed) <= MAX_PROBED_COLUMNS:
+        loose = [index for index in guessed if takes_anything([index])]
+    for index in loose:
+        resolved[index] = {"name": resolved[index]["name"], "dtype": "object", "holds": "anything"}
+    return {"kind": "table", "columns": resolved}
 
 
-def proposals(model: Any) -> Iterator[Proposal]:
+def candidates(model: Any) -> Iterator[InputCandidate]:
     """Inputs that the model may take, the likeliest first; none where it says nothing."""
     for names, propose in _KNOWN:
         if _modules(model) & names:
@@ -120,7 +121,7 @@ def proposals(model: Any) -> Iterator[Proposal]:
     yield None, ["a good day"]
 
 
-def _safely(propose: Callable[[Any], Iterator[Proposal]], model: Any) -> Iterator[Proposal]:
+def _safely(propose: Callable[[Any], Iterator[InputCandidate]], model: Any) -> Iterator[InputCandidate]:
     try:
         yield from propose(model)
     except Exception:  # an attribute of another release, or of a model that was never fitted
@@ -134,13 +135,13 @@ class _Column:
         self.described: Optional[dict[str, Any]] = None
         self.value: Any = None
 
-    def say(self, described: dict[str, Any], value: Any) -> None:
+    def set_once(self, described: dict[str, Any], value: Any) -> None:
         """The first who knows it decides: the steps of a pipeline are asked in their order."""
         if self.described is None:
             self.described, self.value = described, plain(value)
 
 
-def _sklearn(model: Any) -> Iterator[Proposal]:
+def _sklearn(model: Any) -> Iterator[InputCandidate]:
     first = _first_step(model)
     if hasattr(first, "build_analyzer"):
         words = list(getattr(first, "vocabulary_", None) or ["a"])
@@ -153,7 +154,7 @@ def _sklearn(model: Any) -> Iterator[Proposal]:
     # One that was never fitted knows nothing, and says so when it is asked.
     count = len(names) if names is not None else int(getattr(model, "n_features_in_", 1))
     columns = [_Column() for _ in range(count)]
-    _look_into(model, columns)
+    _inspect(model, columns)
     if names is None:
         known = {column.described["dtype"] for column in columns if column.described is not None}
         if known - {"float64", "int64"}:
@@ -168,7 +169,7 @@ def _sklearn(model: Any) -> Iterator[Proposal]:
     # What nobody knows is most often a number.
     unknown = sum(column.described is None for column in columns)
     guesses: Any = (
-        itertools.product(_GUESSES, repeat=unknown) if unknown <= MOST_GUESSED else zip(*[_GUESSES] * unknown)
+        itertools.product(_GUESSES, repeat=unknown) if unknown <= MAX_GUESSED_COLUMNS else zip(*[_GUESSES] * unknown)
     )
     for guessed in guesses:
         left = iter(guessed)
@@ -200,92 +201,92 @@ def _first_step(model: Any) -> Any:
     return model
 
 
-def _look_into(step: Any, columns: list[_Column]) -> None:
+def _inspect(step: Any, columns: list[_Column]) -> None:
     """Asks a fitted step, and all that is inside, what its columns held."""
     if getattr(step, "best_estimator_", None) is not None:
-        _look_into(step.best_estimator_, columns)
+        _inspect(step.best_estimator_, columns)
     elif hasattr(step, "steps"):
         for _, inner in step.steps:
             if inner is None or inner == "passthrough":
                 continue
-            _look_into(inner, columns)
+            _inspect(inner, columns)
             # Only these give on each column in its place.
             if not any(kind.__name__ == "OneToOneFeatureMixin" for kind in type(inner).__mro__):
                 return
     elif hasattr(step, "transformer_list"):
         for _, inner in step.transformer_list:
-            _look_into(inner, columns)
+            _inspect(inner, columns)
     elif hasattr(step, "transformers_"):
-        _look_into_columns(step, columns)
+        _inspect_column_transformer(step, columns)
     elif hasattr(step, "build_analyzer"):
         for column in columns:
-            column.say({"dtype": "object", "holds": "text"}, next(iter(getattr(step, "vocabulary_", None) or "a")))
+            column.set_once({"dtype": "object", "holds": "text"}, next(iter(getattr(step, "vocabulary_", None) or "a")))
     else:
-        for place, column in enumerate(columns):
-            _ask(step, place, column)
+        for index, column in enumerate(columns):
+            _inspect_step(step, index, column)
 
 
-def _look_into_columns(step: Any, columns: list[_Column]) -> None:
+def _inspect_column_transformer(step: Any, columns: list[_Column]) -> None:
     """The steps of a ColumnTransformer, each with the columns that are its own."""
     used = set()
     dropped = set()
     for name, inner, _ in step.transformers_:
-        places = step._transformer_to_input_indices.get(name, [])
+        indices = step._transformer_to_input_indices.get(name, [])
         if isinstance(inner, str) and inner == "drop":
-            dropped.update(places)
+            dropped.update(indices)
             continue
-        used.update(places)
+        used.update(indices)
         if not isinstance(inner, str):
-            _look_into(inner, [columns[place] for place in places])
-    for place in dropped - used:
+            _inspect(inner, [columns[index] for index in indices])
+    for index in dropped - used:
         # The model was fitted with it and never looks at it.
-        columns[place].say({"dtype": "object", "holds": "anything", "optional": True}, None)
+        columns[index].set_once({"dtype": "object", "holds": "anything", "optional": True}, None)
 
 
-def _ask(step: Any, place: int, column: _Column) -> None:
+def _inspect_step(step: Any, index: int, column: _Column) -> None:
     categories = getattr(step, "categories_", None)
-    if categories is not None and place < len(categories):
-        known = categories[place]
-        present = [one for one in known if one is not None and one == one]
+    if categories is not None and index < len(categories):
+        known = categories[index]
+        present = [item for item in known if item is not None and item == item]
         if not present:
             return
         if known.dtype.kind in "iuf":
-            column.say(NUMBER, present[0])
+            column.set_once(NUMBER, present[0])
         elif known.dtype.kind == "b":
-            column.say({"dtype": "bool"}, present[0])
+            column.set_once({"dtype": "bool"}, present[0])
         elif known.dtype.kind in "OUT":
-            column.say({"dtype": "object", **objects(known)}, present[0])
+            column.set_once({"dtype": "object", **objects(known)}, present[0])
         return
     statistics = getattr(step, "statistics_", None)
-    if statistics is not None and place < len(statistics):
-        value = statistics[place]
+    if statistics is not None and index < len(statistics):
+        value = statistics[index]
         if isinstance(value, str):
-            column.say({"dtype": "object", "holds": "text"}, value)
+            column.set_once({"dtype": "object", "holds": "text"}, value)
         elif value == value:
-            column.say(NUMBER, float(value))
+            column.set_once(NUMBER, float(value))
         return
     for name in ("mean_", "center_", "data_min_"):
         values = getattr(step, name, None)
-        if values is not None and place < len(values):
-            column.say(NUMBER, float(values[place]))
+        if values is not None and index < len(values):
+            column.set_once(NUMBER, float(values[index]))
             return
 
 
-def _xgboost(model: Any) -> Iterator[Proposal]:
+def _xgboost(model: Any) -> Iterator[InputCandidate]:
     booster = model.get_booster() if hasattr(model, "get_booster") else model
     names, types = booster.feature_names, booster.feature_types or []
     count = int(booster.num_features())
     categories = {}
     if "c" in types and hasattr(booster, "get_categories"):
-        kept = booster.get_categories(export_to_arrow=True).to_arrow()
-        categories = {name: [one for one in values.to_pylist()] for name, values in kept if values is not None}
+        retained = booster.get_categories(export_to_arrow=True).to_arrow()
+        categories = {name: [item for item in values.to_pylist()] for name, values in retained if values is not None}
     if names is None:
         yield {"kind": "tensor", **NUMBER, "shape": [-1, count]}, [[1.0] * count]
         return
     columns: list[dict[str, Any]] = []
     row: list[Any] = []
-    for place, name in enumerate(names):
-        kind = types[place] if place < len(types) else "float"
+    for index, name in enumerate(names):
+        kind = types[index] if index < len(types) else "float"
         if kind == "c":
             if not categories.get(name):
                 # It knows them by their places alone, and nobody could say which one is meant.
@@ -298,60 +299,60 @@ def _xgboost(model: Any) -> Iterator[Proposal]:
     yield {"kind": "table", "columns": columns}, [row]
 
 
-def _lightgbm(model: Any) -> Iterator[Proposal]:
+def _lightgbm(model: Any) -> Iterator[InputCandidate]:
     booster = getattr(model, "booster_", model)
     names = booster.feature_name()
     text = booster.model_to_string(num_iteration=1)
     ranges = re.search(r"^feature_infos=(.*)$", text, re.MULTILINE)
     infos = ranges[1].split(" ") if ranges else []
-    if all(name == f"Column_{place}" for place, name in enumerate(names)):
+    if all(name == f"Column_{index}" for index, name in enumerate(names)):
         yield {"kind": "tensor", **NUMBER, "shape": [-1, len(names)]}, [[1.0] * len(names)]
         return
     # Categories stand in the order of their columns, which the parameters name.
     known = booster.pandas_categorical or []
-    told = re.search(r"^\[categorical_feature: ([\d,]*)\]$", text, re.MULTILINE)
-    places = [int(place) for place in told[1].split(",") if place] if told else []
-    if known and len(places) != len(known):
+    output = re.search(r"^\[categorical_feature: ([\d,]*)\]$", text, re.MULTILINE)
+    indices = [int(index) for index in output[1].split(",") if index] if output else []
+    if known and len(indices) != len(known):
         # Some are ordered: it has them as numbers, and nobody could say which columns those are.
         return
-    categories = dict(zip(places, known))
+    categories = dict(zip(indices, known))
     columns: list[dict[str, Any]] = []
     row = []
-    for place, name in enumerate(names):
+    for index, name in enumerate(names):
         spaces = {"may_have_spaces": True} if "_" in name else {}
-        info = infos[place] if place < len(infos) else ""
-        kept = categories.get(place)
-        if kept is not None and len(kept) <= MOST_CATEGORIES:
-            columns.append({"name": name, "dtype": "category", "categories": plain(kept), **spaces})
-            row.append(plain(kept[0]))
+        info = infos[index] if index < len(infos) else ""
+        retained = categories.get(index)
+        if retained is not None and len(retained) <= MAX_CATEGORIES:
+            columns.append({"name": name, "dtype": "category", "categories": plain(retained), **spaces})
+            row.append(plain(retained[0]))
         else:
             columns.append({"name": name, **NUMBER, **spaces})
             row.append(float(info[1:].partition(":")[0]) if info.startswith("[") else 1.0)
     yield {"kind": "table", "columns": columns}, [row]
 
 
-def _catboost(model: Any) -> Iterator[Proposal]:
+def _catboost(model: Any) -> Iterator[InputCandidate]:
     names = [str(name) for name in model.feature_names_]
     # Categories and texts; it does not keep whether they were numbers.
     named = {*model.get_cat_feature_indices(), *model.get_text_feature_indices()}
-    if names == [str(place) for place in range(len(names))] and not named:
+    if names == [str(index) for index in range(len(names))] and not named:
         yield {"kind": "tensor", **NUMBER, "shape": [-1, len(names)]}, [[1.0] * len(names)]
         return
     anything = {"dtype": "object", "holds": "anything"}
-    columns = [{"name": name, **(anything if place in named else NUMBER)} for place, name in enumerate(names)]
-    yield {"kind": "table", "columns": columns}, [["a" if place in named else 1.0 for place in range(len(names))]]
+    columns = [{"name": name, **(anything if index in named else NUMBER)} for index, name in enumerate(names)]
+    yield {"kind": "table", "columns": columns}, [["a" if index in named else 1.0 for index in range(len(names))]]
 
 
-def _keras(model: Any) -> Iterator[Proposal]:
-    def tensor(one: Any) -> tuple[dict[str, Any], Any]:
-        dtype = getattr(one.dtype, "name", str(one.dtype))
-        shape = [-1 if size is None else int(size) for size in one.shape]
+def _keras(model: Any) -> Iterator[InputCandidate]:
+    def tensor(item: Any) -> tuple[dict[str, Any], Any]:
+        dtype = getattr(item.dtype, "name", str(item.dtype))
+        shape = [-1 if size is None else int(size) for size in item.shape]
         value: Any = "a" if dtype == "string" else 1 if "int" in dtype else 1.0
         for size in reversed(shape[1:]):
             value = [value] * (32 if size < 0 else size)
         return {"kind": "tensor", "dtype": "object" if dtype == "string" else dtype, "shape": [-1, *shape[1:]]}, value
 
-    described = [(re.sub(r":\d+$", "", one.name), *tensor(one)) for one in model.inputs]
+    described = [(re.sub(r":\d+$", "", item.name), *tensor(item)) for item in model.inputs]
     if len(described) == 1:
         yield described[0][1], [described[0][2]]
         return
@@ -359,20 +360,23 @@ def _keras(model: Any) -> Iterator[Proposal]:
     yield {"kind": "mapping", "fields": fields}, [{name: value for name, _, value in described}]
 
 
-def _onnx(model: Any) -> Iterator[Proposal]:
+def _onnx(model: Any) -> Iterator[InputCandidate]:
     """Of a session, whose inputs say more than a graph's."""
     types = {"float": "float32", "double": "float64", "string": "object"}
     fields, row = {}, {}
-    for one in model.get_inputs():
-        named = one.type[7:-1]
+    for item in model.get_inputs():
+        named = item.type[7:-1]
         dtype = types.get(named, named)
         # A size without a number is open.
-        shape = [size if isinstance(size, int) and size > 0 else -1 for size in one.shape]
+        shape = [size if isinstance(size, int) and size > 0 else -1 for size in item.shape]
         value: Any = "a" if dtype == "object" else True if dtype == "bool" else 1 if "int" in dtype else 1.0
-        for place, size in reversed(list(enumerate(shape[1:], 1))):
-            value = [value] * (size if size > 0 else SIDES[0] if len(shape) == 4 and place > 1 else 8)
+        for index, size in reversed(list(enumerate(shape[1:], 1))):
+            value = [value] * (size if size > 0 else IMAGE_SIZES[0] if len(shape) == 4 and index > 1 else 8)
         holds = {"holds": "text"} if dtype == "object" else {}
-        fields[one.name], row[one.name] = {"kind": "tensor", "dtype": dtype, "shape": [-1, *shape[1:]], **holds}, value
+        fields[item.name], row[item.name] = (
+            {"kind": "tensor", "dtype": dtype, "shape": [-1, *shape[1:]], **holds},
+            value,
+        )
     if len(fields) == 1:
         yield next(iter(fields.values())), list(row.values())
     elif fields and all(field["shape"] == [-1, 1] for field in fields.values()):
@@ -383,17 +387,17 @@ def _onnx(model: Any) -> Iterator[Proposal]:
         yield {"kind": "mapping", "fields": fields}, [row]
 
 
-def _torch(model: Any) -> Iterator[Proposal]:
+def _torch(model: Any) -> Iterator[InputCandidate]:
     """A network says nothing of its inputs, but its first layers do."""
     parts = [part for part in itertools.islice(model.modules(), 1000) if next(part.children(), None) is None]
-    looked_at = 0
+    inspected = 0
     for part in parts:
         name = getattr(part, "original_name", type(part).__name__)
         weight = getattr(part, "weight", getattr(part, "weight_ih_l0", None))
         if weight is None or getattr(weight, "ndim", 0) < 2:
             continue
-        looked_at += 1
-        if looked_at > MOST_PARTS:
+        inspected += 1
+        if inspected > MAX_INSPECTED_LAYERS:
             return
         width = int(weight.shape[1])
         dtype = "float64" if str(weight.dtype) == "torch.float64" else "float32"
@@ -402,7 +406,7 @@ def _torch(model: Any) -> Iterator[Proposal]:
             yield {"kind": "tensor", "dtype": "int64", "shape": [-1]}, [1]
         elif name.startswith("Conv2d"):
             width *= int(getattr(part, "groups", 1))
-            for side in SIDES:
+            for side in IMAGE_SIZES:
                 described = {"kind": "tensor", "dtype": dtype, "shape": [-1, width, side, side]}
                 yield described, [[[[0.5] * side] * side] * width]
         elif name.startswith("Conv1d"):
@@ -414,14 +418,14 @@ def _torch(model: Any) -> Iterator[Proposal]:
             yield {"kind": "tensor", "dtype": dtype, "shape": [-1, -1, width]}, [[[0.5] * width] * 8]
 
 
-def _transformers(model: Any) -> Iterator[Proposal]:
+def _transformers(model: Any) -> Iterator[InputCandidate]:
     """Whoever loads one says what it takes: the files beside it decide that, and not its class."""
     propose = getattr(model, "platform_proposals", None)
     if propose is not None:
         yield from propose
 
 
-_KNOWN: list[tuple[set[str], Callable[[Any], Iterator[Proposal]]]] = [
+_KNOWN: list[tuple[set[str], Callable[[Any], Iterator[InputCandidate]]]] = [
     ({"transformers", "sentence_transformers", "peft", "diffusers"}, _transformers),
     ({"keras", "tensorflow", "tf_keras"}, _keras),
     ({"lightgbm"}, _lightgbm),
@@ -441,7 +445,7 @@ def rows_for(described: dict[str, Any]) -> Iterator[list[Any]]:
     elif kind == "mapping":
         yield [{name: next(rows_for(field), [None])[0] for name, field in described["fields"].items() if field}]
     elif kind == "tensor":
-        for length in (8, SIDES[0]):
+        for length in (8, IMAGE_SIZES[0]):
             value = _value_for(described)
             for size in reversed(described["shape"][1:]):
                 value = [value] * (length if size < 0 else size)

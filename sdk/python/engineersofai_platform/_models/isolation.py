@@ -13,7 +13,7 @@ import os
 import sys
 import threading
 
-from ..server.loading import Sources, define_script
+from ..server.loading import SourceFinder, define_script
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,27 +22,27 @@ if TYPE_CHECKING:
     from types import ModuleType
     from typing import Any, Optional
 
-_one_at_a_time = threading.Lock()
+_lock = threading.Lock()
 
 
 @contextlib.contextmanager
 def code_of(manifest: dict[str, Any], folder: str) -> Iterator[None]:
     """A block in which the modules of a model are found, and its script's names in `__main__`."""
     sources = manifest.get("sources") or []
-    files = {one["module"]: os.path.join(folder, one["path"]) for one in sources if one["module"] != "__main__"}
-    if all(_is_here(name, path) for name, path in files.items()):
+    files = {item["module"]: os.path.join(folder, item["path"]) for item in sources if item["module"] != "__main__"}
+    if all(_is_importable(name, path) for name, path in files.items()):
         # It was trained by this project: its classes are those that the script has, too.
         files = {}
-    with _one_at_a_time, contextlib.ExitStack() as stack:
+    with _lock, contextlib.ExitStack() as stack:
         if files:
             stack.enter_context(_modules(files))
-        for one in sources:
-            if one["module"] == "__main__":
-                stack.enter_context(_script(os.path.join(folder, one["path"]), one.get("names")))
+        for item in sources:
+            if item["module"] == "__main__":
+                stack.enter_context(_script(os.path.join(folder, item["path"]), item.get("names")))
         yield
 
 
-def _is_here(name: str, path: str) -> bool:
+def _is_importable(name: str, path: str) -> bool:
     """Whether `import` finds a file of the same content."""
     relative = os.path.join(*name.split("."))
     for folder in sys.path:
@@ -65,30 +65,30 @@ def _content(path: str) -> bytes:
 def _modules(files: dict[str, str]) -> Iterator[None]:
     tops = {name.partition(".")[0] for name in files}
 
-    def taken_out() -> dict[str, ModuleType]:
+    def pop_modules() -> dict[str, ModuleType]:
         names = [name for name in sys.modules if name.partition(".")[0] in tops]
         return {name: sys.modules.pop(name) for name in names}
 
-    aside = taken_out()
-    finder = Sources(files)
+    shadowed = pop_modules()
+    finder = SourceFinder(files)
     sys.meta_path.insert(0, finder)
     try:
         yield
     finally:
         sys.meta_path.remove(finder)
-        _kept.add(taken_out(), finder)
-        sys.modules.update(aside)
+        _fallback.add(pop_modules(), finder)
+        sys.modules.update(shadowed)
 
 
-class _Kept(importlib.abc.MetaPathFinder, importlib.abc.Loader):
+class _FallbackFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
     """Finds modules of loaded models where this process has none of that name: a model imports some only when it is
     asked, and whoever pickles it again looks its classes up."""
 
     def __init__(self) -> None:
         self._modules: dict[str, ModuleType] = {}
-        self._others: list[Sources] = []
+        self._others: list[SourceFinder] = []
 
-    def add(self, modules: dict[str, ModuleType], finder: Sources) -> None:
+    def add(self, modules: dict[str, ModuleType], finder: SourceFinder) -> None:
         """Keeps the modules of one more model."""
         self._modules.update(modules)
         self._others.insert(0, finder)
@@ -110,7 +110,7 @@ class _Kept(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         """It has run already."""
 
 
-_kept = _Kept()
+_fallback = _FallbackFinder()
 
 
 @contextlib.contextmanager
@@ -125,10 +125,10 @@ def _script(path: str, names: Optional[list[str]]) -> Iterator[None]:
     defined: dict[str, Any] = {"__name__": "__main__"}
     define_script(path, names, defined)
     defined = {name: value for name, value in defined.items() if not name.startswith("__")}
-    aside = {name: here[name] for name in defined if name in here}
+    shadowed = {name: here[name] for name in defined if name in here}
     here.update(defined)
     try:
         yield
     finally:
         # Names that the script does not have stay, or the model could not be pickled again.
-        here.update(aside)
+        here.update(shadowed)

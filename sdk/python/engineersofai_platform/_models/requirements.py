@@ -12,7 +12,7 @@ import re
 import sys
 from importlib import metadata
 
-from .._errors import say
+from .._errors import notify
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def versions_and_lines(
     owners: Any = None
     for module in sorted(packages):
         names = [_NAMES.get(module, module)]
-        if not _is_there(names[0]):
+        if not _is_installed(names[0]):
             owners = _owners() if owners is None else owners
             names = sorted(set(owners.get(module, [])))
         if not names and module == framework:
@@ -53,7 +53,7 @@ def versions_and_lines(
 def modules_from_folders() -> Iterator[str]:
     """Top-level modules of what was installed from a folder or a file of this machine."""
     for distribution in metadata.distributions():
-        if _is_of_this_machine(_origin(distribution)):
+        if _is_local(_origin(distribution)):
             yield from (distribution.read_text("top_level.txt") or "").split()
             yield from {path.parts[0].partition(".")[0] for path in distribution.files or []}
 
@@ -71,7 +71,7 @@ def _origin(distribution: metadata.Distribution) -> dict[str, Any]:
     return origin if isinstance(origin, dict) else {}
 
 
-def _is_of_this_machine(origin: dict[str, Any]) -> bool:
+def _is_local(origin: dict[str, Any]) -> bool:
     """Whether no other machine can install it from there. An index may have another package of the same name."""
     return "dir_info" in origin or str(origin.get("url", "")).startswith("file:")
 
@@ -93,7 +93,7 @@ def _address(origin: dict[str, Any]) -> str:
     return "#".join([url, "&".join(fragments)]) if fragments else url
 
 
-def _is_there(name: str) -> bool:
+def _is_installed(name: str) -> bool:
     try:
         metadata.distribution(name)
         return True
@@ -114,8 +114,8 @@ def _owners() -> dict[str, list[str]]:
 
 def _lines(name: str, distribution: metadata.Distribution, is_stable: bool) -> list[str]:
     origin = _origin(distribution)
-    if _is_of_this_machine(origin):
-        say(
+    if _is_local(origin):
+        notify(
             f"{name} was installed from a local path and is not pure Python, so it cannot be bundled or installed "
             "from an index; it will be missing when the model is served"
         )

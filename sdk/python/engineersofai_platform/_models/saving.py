@@ -13,7 +13,7 @@ import shutil
 import sys
 import time
 
-from .._errors import PlatformError, reason, say
+from .._errors import PlatformError, notify, reason
 from .._tracking.journal import store_file
 from .._version import __version__
 from . import bundling, drift_reference, frameworks, huggingface, introspection, signatures
@@ -61,7 +61,7 @@ def save(
     profile = None
     if reference is not None:
         if reference_answers is None:
-            reference_answers = drift_reference.answers_of(model, reference, example)
+            reference_answers = drift_reference.predictions_of(model, reference, example)
         profile = drift_reference.profile(reference, reference_answers, example=example)
     elif reference_answers is not None:
         raise PlatformError("reference_answers needs the training inputs; give reference= too")
@@ -74,7 +74,7 @@ def save(
                 raise PlatformError(f"tokenizer={type(tokenizer).__name__} has no save_pretrained; pass a tokenizer")
             tokenizer.save_pretrained(staging)
         is_file = isinstance(model, (str, os.PathLike))
-        code = bundling.Code() if is_file else bundling.code_of(model, looks_inside=chosen.names_classes)
+        code = bundling.Code() if is_file else bundling.code_of(model, traverse=chosen.names_classes)
         rows = signatures.sample(example) if example is not None else None
         if signature is not None:
             signature = signatures.plain(signature)
@@ -83,7 +83,7 @@ def save(
         elif not is_file:
             signature, rows = introspection.signature_of(model, name)
         if signature is None and rows is None and chosen is frameworks.PICKLE and not is_file:
-            say(
+            notify(
                 f"model {name!r} has no example, and the inputs of {type(model).__name__} cannot be inferred: it can "
                 "be deployed only if it accepts a synthetic row; register it with example=, a few rows of its input"
             )
@@ -109,7 +109,7 @@ def save(
         manifest.update(written)
         if ready_within_seconds is not None:
             manifest["ready_within_seconds"] = float(ready_within_seconds)
-        sources = code.keep(staging)
+        sources = code.copy_to(staging)
         if sources:
             manifest["sources"] = sources
         if rows is not None:
@@ -157,7 +157,7 @@ def _inferred(model: Any, name: str, example: Any, rows: Any) -> tuple[Any, Any]
     try:
         described: dict[str, Any] = {"inputs": signatures.describe(example)}
     except Exception as error:  # an exotic input must not cost the model its registration
-        say(f"cannot infer a signature from the example ({type(error).__name__}: {error})")
+        notify(f"cannot infer a signature from the example ({type(error).__name__}: {error})")
         return None, rows
     predict = getattr(model, "predict", None)
     if not callable(predict):
@@ -165,12 +165,12 @@ def _inferred(model: Any, name: str, example: Any, rows: Any) -> tuple[Any, Any]
     try:
         described["outputs"] = signatures.describe(predict(example))
     except Exception as error:  # whatever a model raises that takes something else
-        told = f"model {name!r} fails on its example ({type(error).__name__}: {error})".partition("\n")[0]
+        message = f"model {name!r} fails on its example ({type(error).__name__}: {error})".partition("\n")[0]
         learned, others = introspection.signature_of(model, name, is_quiet=True)
         if learned is not None:
-            say(f"{told}; its signature was inferred from the model instead")
+            notify(f"{message}; its signature was inferred from the model instead")
             return learned, others
         # Those of some frameworks want tensors, which only their servers make of rows.
-        if introspection.is_tried_at_once(model) or getattr(model, frameworks.MARK, False):
-            say(f"{told}, so it cannot be served; register it with an example that its predict method accepts")
+        if introspection.is_safe_to_probe(model) or getattr(model, frameworks.MARK, False):
+            notify(f"{message}, so it cannot be served; register it with an example that its predict method accepts")
     return described, rows

@@ -13,9 +13,9 @@ if TYPE_CHECKING:
 # Rows of an example that are kept.
 SAMPLE_ROWS = 5
 # Categories of a column that are kept; one with more is text by another name.
-MOST_CATEGORIES = 1000
+MAX_CATEGORIES = 1000
 # Values that are looked at to learn what a column of Python objects holds, and items of a list.
-MOST_VALUES = 1000
+MAX_VALUES = 1000
 # Key in a DataFrame's `attrs` for the CSV format of each column; see `tables.Table.example`.
 FORMATS = "platform.formats"
 # Likewise for the names of the columns that the model ignores.
@@ -55,12 +55,12 @@ def describe(value: Any) -> dict[str, Any]:
             shape[0] = -1
         described = {"kind": "tensor", "dtype": str(value.dtype).replace("torch.", ""), "shape": shape}
         if described["dtype"] == "object" and shape:
-            described.update(objects(itertools.islice(getattr(value, "flat", value), MOST_VALUES)))
+            described.update(objects(itertools.islice(getattr(value, "flat", value), MAX_VALUES)))
         return described
     if hasattr(value, "items"):
         return {"kind": "mapping", "fields": {str(key): describe(field) for key, field in value.items()}}
     if isinstance(value, (list, tuple)):
-        items = _common([describe(item) for item in value[:MOST_VALUES]])
+        items = _common([describe(item) for item in value[:MAX_VALUES]])
         # Earlier releases described the first item alone, and said nothing of the others.
         return {"kind": "list", "items": items, "alike": items is not None}
     return {"kind": "scalar", "dtype": type(value).__name__}
@@ -107,12 +107,12 @@ def _column(name: Any, values: Any) -> dict[str, Any]:
         return column
     categories = getattr(dtype, "categories", None)
     # A model knows a category by its place among all of them.
-    if categories is not None and len(categories) <= MOST_CATEGORIES:
+    if categories is not None and len(categories) <= MAX_CATEGORIES:
         column["categories"] = plain(categories)
         if dtype.ordered:
             column["ordered"] = True
     elif column["dtype"] == "object":
-        column.update(objects(values[:MOST_VALUES]))
+        column.update(objects(values[:MAX_VALUES]))
     return column
 
 
@@ -207,7 +207,7 @@ def _is_plain(value: Any) -> bool:
 def _dates(value: Any) -> Any:
     if hasattr(value, "to_numpy"):
         # A column of pandas, whose time zone NumPy would lose.
-        return [plain(one) for one in value]
+        return [plain(item) for item in value]
     texts = value.astype(str).tolist()
     return _without_missing(texts)
 

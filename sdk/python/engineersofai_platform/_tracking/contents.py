@@ -37,7 +37,7 @@ def write(kind: str, value: Any, name: str, step: Optional[int], files_folder: s
     if step is not None:
         # All with the same number of digits, so that they are listed in order.
         name = f"{os.path.splitext(name)[0]}/{int(step):06d}{extension}"
-    content = _MAKERS[kind](value, extension)
+    content = _WRITERS[kind](value, extension)
     os.makedirs(files_folder, mode=0o700, exist_ok=True)
     if not isinstance(content, bytes):
         address, size = store_file(files_folder, content)
@@ -123,9 +123,9 @@ def _figure(value: Any, extension: str) -> bytes:
         try:
             return bytes(value.to_image(format=extension[1:]))
         except Exception as error:  # what draws it is a package of its own, which says that in its own way
-            told = str(error).strip().partition("\n")[0]
+            message = str(error).strip().partition("\n")[0]
             raise PlatformError(
-                f"plotly could not write {extension} ({told}); use .html or .json, which need no extra package"
+                f"plotly could not write {extension} ({message}); use .html or .json, which need no extra package"
             ) from None
     if not hasattr(value, "savefig"):
         # Axes, and what pandas and seaborn give back.
@@ -194,4 +194,4 @@ def _check(data: bytes) -> bytes:
     return struct.pack(">I", zlib.crc32(data))
 
 
-_MAKERS = {"text": _text, "dict": _dict, "table": _table, "figure": _figure, "image": _image}
+_WRITERS = {"text": _text, "dict": _dict, "table": _table, "figure": _figure, "image": _image}

@@ -11,7 +11,7 @@ import threading
 import time
 
 from .. import _settings
-from .._errors import reason, say
+from .._errors import notify, reason
 from .recorder import Recorder
 
 TYPE_CHECKING = False
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
     from .._settings import Server
-    from .upload import Shipment
+    from .upload import Uploader
 
 FLUSH_SECONDS = 0.5
 # The shortest pause between two sendings: points are worth batching.
 SEND_SECONDS = 0.25
-LONGEST_BACK_OFF_SECONDS = 30.0
+MAX_BACK_OFF_SECONDS = 30.0
 
 
 class Sender:
@@ -34,27 +34,27 @@ class Sender:
     def __init__(self, server: Server) -> None:
         self.server = server
         # Why nothing will be sent any more in this process.
-        self.given_up: Optional[str] = None
-        self._shipments: dict[Recorder, Shipment] = {}
+        self.fatal_error: Optional[str] = None
+        self._uploaders: dict[Recorder, Uploader] = {}
         self._changed = threading.Condition()
         self._wake = threading.Event()
         self._failures = 0
         self._succeeded = False
-        self._nobody = False
+        self._is_connect_error = False
         # How many callers wait for delivery; while any does, pauses are short.
         self._waiting = 0
-        self._hurry = threading.Event()
+        self._flush_requested = threading.Event()
         self._thread: Optional[threading.Thread] = None
 
     def add(self, recorder: Recorder) -> None:
         """Sends this recorder's journal from now on."""
         with self._changed:
-            if recorder not in self._shipments and not recorder.delivered:
-                from .upload import Shipment
+            if recorder not in self._uploaders and not recorder.delivered:
+                from .upload import Uploader
 
-                shipment = Shipment(recorder.journal.folder)
-                shipment.results = recorder.answers
-                self._shipments[recorder] = shipment
+                uploader = Uploader(recorder.journal.folder)
+                uploader.results = recorder.results
+                self._uploaders[recorder] = uploader
         if self._thread is None:
             thread = threading.Thread(target=self._loop, name="platform-sender", daemon=True)
             try:
@@ -62,7 +62,7 @@ class Sender:
                 self._thread = thread
             except RuntimeError:
                 # The interpreter is ending; `sync` delivers what is left.
-                self.given_up = "the process is exiting"
+                self.fatal_error = "the process is exiting"
 
     def wake(self) -> None:
         """There is something to send."""
@@ -72,28 +72,28 @@ class Sender:
         """How many records of this recorder have not arrived."""
         if recorder.delivered:
             return 0
-        shipment = self._shipments.get(recorder)
-        return recorder.journal.sequence - (shipment.watermark if shipment is not None else 0)
+        uploader = self._uploaders.get(recorder)
+        return recorder.journal.sequence - (uploader.watermark if uploader is not None else 0)
 
     def wait(self, done: Callable[[], bool], seconds: float) -> bool:
         """Waits until `done`, the deadline, or until it is clear that nobody answers."""
         if done():
             return True
-        if self.given_up is not None:
+        if self.fatal_error is not None:
             return False
         end = time.monotonic() + seconds
         before = self._failures
         with self._changed:
             self._waiting += 1
-            self._hurry.set()
+            self._flush_requested.set()
         self._wake.set()
         try:
             with self._changed:
                 while not done():
                     remaining = end - time.monotonic()
-                    if remaining <= 0 or self.given_up is not None:
+                    if remaining <= 0 or self.fatal_error is not None:
                         return False
-                    if self._nobody and not self._succeeded and self._failures > before:
+                    if self._is_connect_error and not self._succeeded and self._failures > before:
                         return False
                     self._changed.wait(min(remaining, 0.1))
                 return True
@@ -101,37 +101,37 @@ class Sender:
             with self._changed:
                 self._waiting -= 1
                 if self._waiting == 0:
-                    self._hurry.clear()
+                    self._flush_requested.clear()
 
     def _loop(self) -> None:
-        from .._client.transport import Client, Refused, Unreachable
+        from .._client.transport import Client, Rejected, Unreachable
 
         client: Optional[Client] = None
-        while self.given_up is None:
+        while self.fatal_error is None:
             if self._failures == 0:
                 self._wake.wait()
             pause = self._pause()
             if pause:
                 # In back-off new records do not shorten the pause; somebody who waits does.
-                self._hurry.wait(pause)
+                self._flush_requested.wait(pause)
             self._wake.clear()
             try:
                 if client is None:
                     client = Client(self.server)
-                self._pass(client)
+                self._send_all(client)
                 self._failures = 0
-                self._hurry.wait(SEND_SECONDS)
+                self._flush_requested.wait(SEND_SECONDS)
             except Unreachable as error:
                 self._failures += 1
-                self._nobody = error.nobody
+                self._is_connect_error = error.is_connect_error
                 if self._failures == 1:
-                    say(
+                    notify(
                         f"{self.server.url} is unreachable ({error}); recording to {_settings.spool_folder()} and "
                         "retrying",
                         once="unreachable",
                     )
-            except Refused as refusal:
-                self._give_up(refusal.status, refusal.message)
+            except Rejected as rejection:
+                self._give_up(rejection.status, rejection.message)
             except Exception as error:  # a sender that dies silently would look like a dead server
                 self._give_up(0, f"{type(error).__name__}: {error}")
             with self._changed:
@@ -139,50 +139,50 @@ class Sender:
 
     def _give_up(self, status: int, message: str) -> None:
         if status == 401:
-            say(
+            notify(
                 f"{self.server.url} rejected the token ({message}); recording offline; run `platform login`, then "
                 "`platform sync`",
                 once="refused",
             )
         else:
-            say(f"{self.server.url} rejected records ({message}); recording offline", once="refused")
-        self.given_up = message
+            notify(f"{self.server.url} rejected records ({message}); recording offline", once="refused")
+        self.fatal_error = message
 
     def _pause(self) -> float:
         if self._failures == 0:
             return 0.0
-        if self._hurry.is_set():
+        if self._flush_requested.is_set():
             # Somebody waits, and only for seconds: try again soon, but do not spin.
             time.sleep(0.1)
             return 0.0
-        longest = min(LONGEST_BACK_OFF_SECONDS, 0.5 * 2.0 ** min(self._failures, 10))
+        longest = min(MAX_BACK_OFF_SECONDS, 0.5 * 2.0 ** min(self._failures, 10))
         import random
 
         return longest * random.uniform(0.5, 1.0)
 
-    def _pass(self, client: Any) -> None:
-        from .._client.transport import Refused
+    def _send_all(self, client: Any) -> None:
+        from .._client.transport import Rejected
 
-        for recorder, shipment in list(self._shipments.items()):
-            if recorder.refused:
+        for recorder, uploader in list(self._uploaders.items()):
+            if recorder.rejected:
                 continue
             try:
-                while shipment.step(client):
+                while uploader.step(client):
                     self._succeeded = True
                     with self._changed:
                         self._changed.notify_all()
-            except Refused as refusal:
-                if refusal.status == 401:
+            except Rejected as rejection:
+                if rejection.status == 401:
                     raise
                 # The other runs of this process may fare better.
-                recorder.refused = True
-                say(f"run {recorder.run}: {self.server.url} rejected its records ({refusal.message})")
+                recorder.rejected = True
+                notify(f"run {recorder.run}: {self.server.url} rejected its records ({rejection.message})")
                 continue
-            if recorder.journal.closed and shipment.watermark >= recorder.journal.sequence:
-                shipment.clear()
+            if recorder.journal.closed and uploader.watermark >= recorder.journal.sequence:
+                uploader.clear()
                 with self._changed:
                     recorder.delivered = True
-                    del self._shipments[recorder]
+                    del self._uploaders[recorder]
                     self._changed.notify_all()
 
 
@@ -197,7 +197,7 @@ class Engine:
         self._closed: list[Recorder] = []
         self.sender: Optional[Sender] = None
         self._agent_sends = _settings.agent_sends()
-        self._looked_for_server = False
+        self._server_resolved = False
         self._wake = threading.Event()
         self._thread: Optional[threading.Thread] = None
         self._lock = threading.Lock()
@@ -205,7 +205,7 @@ class Engine:
     def after_fork(self) -> None:
         """In a forked child: no thread is left, and no connection may be shared."""
         self.sender = None
-        self._looked_for_server = False
+        self._server_resolved = False
         self._wake = threading.Event()
         self._thread = None
         self._lock = threading.Lock()
@@ -235,11 +235,11 @@ class Engine:
     def start(self) -> None:
         """Starts what is not running."""
         with self._lock:
-            if not self._agent_sends and not self._looked_for_server:
-                self._looked_for_server = True
+            if not self._agent_sends and not self._server_resolved:
+                self._server_resolved = True
                 server = _settings.server()
                 if server is None:
-                    say(
+                    notify(
                         f"no server configured; recording offline to {self.spool}; run `platform login`, then "
                         "`platform sync`",
                         once="unconfigured",
@@ -271,7 +271,7 @@ class Engine:
                     sampler(now)
                 except Exception as error:
                     self.samplers.remove(sampler)
-                    say(f"system metrics stopped: {reason(error)}", once="sampler")
+                    notify(f"system metrics stopped: {reason(error)}", once="sampler")
             for recorder in tuple(self.recorders):
                 try:
                     before = recorder.journal.sequence
@@ -279,7 +279,7 @@ class Engine:
                     if recorder.journal.sequence != before:
                         self.deliver(recorder)
                 except Exception as error:
-                    say(f"run {recorder.run}: {type(error).__name__}: {error}", once=("drain", recorder.run))
+                    notify(f"run {recorder.run}: {type(error).__name__}: {error}", once=("drain", recorder.run))
 
     def wait_for_delivery(self, seconds: float) -> None:
         """Waits a bounded time for every closed journal to arrive, and says what did not."""
@@ -292,7 +292,7 @@ class Engine:
         for recorder in closed:
             left = recorder.journal.sequence
             if sender is not None and left:
-                if not sender.wait(_arrived(recorder), end - time.monotonic()):
+                if not sender.wait(_is_settled(recorder), end - time.monotonic()):
                     # What is known to be down is not waited for again.
                     end = 0.0
                 left = sender.left(recorder)
@@ -300,15 +300,15 @@ class Engine:
                 # To its own run `platform run --dev` lends this package, which may be nowhere else.
                 is_dev_run = recorder.run.startswith("dev-")
                 sync = "platform sync" if is_dev_run else "python -m engineersofai_platform sync"
-                say(
+                notify(
                     f"run {recorder.run}: {left} unsent records are in {recorder.journal.run_folder}; send them with "
                     f"`{sync}`"
                 )
 
-    def answer(self, recorder: Recorder, sequence: int) -> Optional[dict[str, Any]]:
+    def result_for(self, recorder: Recorder, sequence: int) -> Optional[dict[str, Any]]:
         """What the store said to a record, once it is known."""
         if not self._agent_sends:
-            return recorder.answers.get(sequence)
+            return recorder.results.get(sequence)
         import json
 
         try:
@@ -322,21 +322,21 @@ class Engine:
             pass
         return None
 
-    def wait_for_answer(self, recorder: Recorder, sequence: int, seconds: float) -> Optional[dict[str, Any]]:
+    def wait_for_result(self, recorder: Recorder, sequence: int, seconds: float) -> Optional[dict[str, Any]]:
         """The answer to a record, or None when it did not come within the bound."""
         if self.sender is not None:
             self.deliver(recorder)
-            self.sender.wait(lambda: recorder.refused or self.answer(recorder, sequence) is not None, seconds)
-            return self.answer(recorder, sequence)
+            self.sender.wait(lambda: recorder.rejected or self.result_for(recorder, sequence) is not None, seconds)
+            return self.result_for(recorder, sequence)
         if not self._agent_sends:
             return None
         end = time.monotonic() + seconds
         while True:
-            found = self.answer(recorder, sequence)
+            found = self.result_for(recorder, sequence)
             if found is not None or time.monotonic() >= end:
                 return found
             time.sleep(0.02)
 
 
-def _arrived(recorder: Recorder) -> Callable[[], bool]:
-    return lambda: recorder.delivered or recorder.refused
+def _is_settled(recorder: Recorder) -> Callable[[], bool]:
+    return lambda: recorder.delivered or recorder.rejected

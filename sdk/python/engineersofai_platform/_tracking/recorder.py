@@ -12,7 +12,7 @@ import os
 import threading
 from collections import deque
 
-from .._errors import reason, say
+from .._errors import notify, reason
 from .journal import Journal
 
 TYPE_CHECKING = False
@@ -31,7 +31,7 @@ RECORD_FIELDS = 100
 NAME_BYTES = 250
 TEXT_CHARACTERS = 4096
 # Points kept in memory while the disk refuses: about 15 MB.
-WAITING_POINTS = 200_000
+MAX_PENDING_POINTS = 200_000
 
 _MINIMUM_STEP, _MAXIMUM_STEP = -(2**63), 2**63 - 1
 
@@ -41,7 +41,7 @@ def text_of(value: object) -> str:
     return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
-def spelled(value: float) -> str:
+def encode_non_finite(value: float) -> str:
     """How the journal spells what JSON has no number for."""
     if value != value:
         return '"NaN"'
@@ -57,11 +57,11 @@ class Recorder:
         self.journal = Journal(spool, run)
         self.dropped = 0
         # What the store said to records of ours, by sequence, where this process sends itself.
-        self.answers: dict[int, dict[str, Any]] = {}
+        self.results: dict[int, dict[str, Any]] = {}
         # The journal is closed and all of it has arrived.
         self.delivered = False
         # The store will not take this run's records, whoever sends them how often.
-        self.refused = False
+        self.rejected = False
         self._wake = wake
         self._steps: dict[str, int] = {}
         # Gets the newest value of each metric, where somebody wants to read them back without a server.
@@ -83,9 +83,9 @@ class Recorder:
         self.journal.abandon()
         self.journal = Journal(self.spool, self.run)
         self.dropped = 0
-        self.answers = {}
+        self.results = {}
         self.delivered = False
-        self.refused = False
+        self.rejected = False
         self._start()
         # No thread survives a fork; the first entry calls `pressed`, which starts them again.
         self.wake_entries = 0
@@ -94,7 +94,7 @@ class Recorder:
         """Replaces what is called to have the buffer written soon."""
         self._wake = wake
 
-    def pressed(self) -> None:
+    def on_buffer_full(self) -> None:
         """Called by the training thread when the buffer is longer than `wake_entries`."""
         if self.wake_entries == 0:
             self.wake_entries = WAKE_ENTRIES
@@ -110,12 +110,12 @@ class Recorder:
         """Buffers a record that is not a point."""
         self.buffer.append((kind, text_of(fields)[1:-1]))
         if self.wake_entries == 0:
-            self.pressed()
+            self.on_buffer_full()
 
     def record_now(self, kind: str, **fields: object) -> Optional[int]:
         """Writes a record, after all that came before it; its sequence, or None: the disk refused."""
         if self.wake_entries == 0:
-            self.pressed()
+            self.on_buffer_full()
         line = (f'"k":"{kind}",' + text_of(fields)[1:-1], 0)
         with self._lock:
             self._encode()
@@ -150,9 +150,9 @@ class Recorder:
             try:
                 self.journal.close()
             except OSError as error:
-                say(f"run {self.run}: cannot sync the journal to disk ({reason(error)})")
+                notify(f"run {self.run}: cannot sync the journal to disk ({reason(error)})")
         if lost:
-            say(
+            notify(
                 f"run {self.run}: {lost} records were lost because {self.spool} could not be written; "
                 "free some space, or set PLATFORM_SPOOL to another disk"
             )
@@ -182,7 +182,7 @@ class Recorder:
                         index = keys.setdefault(key, len(keys))
                     at = steps.get(key, 0) if step is None else step
                     steps[key] = at + 1
-                    add((index, at, microseconds, value if value - value == 0.0 else spelled(value)))
+                    add((index, at, microseconds, value if value - value == 0.0 else encode_non_finite(value)))
                 if len(points) >= 4 * RECORD_POINTS:
                     self._put_points(keys, points)
             else:
@@ -217,16 +217,16 @@ class Recorder:
         except OSError as error:
             if not self._full:
                 self._full = True
-                say(
-                    f"cannot write to {self.spool} ({reason(error)}); keeping up to {WAITING_POINTS} "
+                notify(
+                    f"cannot write to {self.spool} ({reason(error)}); keeping up to {MAX_PENDING_POINTS} "
                     "points in memory and trying again; free some space"
                 )
-            while self._waiting_points > WAITING_POINTS:
+            while self._waiting_points > MAX_PENDING_POINTS:
                 # The newest go, so that what is kept has no gap.
-                for place in range(len(self._waiting) - 1, -1, -1):
-                    count = self._waiting[place][1]
+                for index in range(len(self._waiting) - 1, -1, -1):
+                    count = self._waiting[index][1]
                     if count:
-                        del self._waiting[place]
+                        del self._waiting[index]
                         self._waiting_points -= count
                         self.dropped += count
                         break
@@ -235,7 +235,7 @@ class Recorder:
         self._waiting_points = 0
         if self._full:
             self._full = False
-            say(f"{self.spool} can be written again; all buffered records were saved")
+            notify(f"{self.spool} can be written again; all buffered records were saved")
 
 
 def clean_key(key: object) -> str:
@@ -283,7 +283,7 @@ def _not_a_number(key: str, value: object) -> None:
     shown = repr(value)
     if len(shown) > 80:
         shown = shown[:77] + "..."
-    say(
+    notify(
         f"metric {key!r} skipped: {shown} ({type(value).__name__}) is not a number; log a number, or use "
         "log_params for text",
         once=("metric", key),

@@ -7,10 +7,10 @@ import os
 import re
 
 from .. import _settings
-from .._client.transport import Client, Refused, Unreachable
-from .._errors import say
+from .._client.transport import Client, Rejected, Unreachable
+from .._errors import notify
 from .journal import segment_name
-from .upload import Shipment, parse
+from .upload import Uploader, parse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -24,47 +24,47 @@ DIED = "the process ended without closing the run"
 
 def sync(spool: str) -> int:
     """Sends everything in the spool and says what it did; an exit code."""
-    shipments = [Shipment(folder) for folder in writers(spool)]
-    if not shipments:
+    uploaders = [Uploader(folder) for folder in writers(spool)]
+    if not uploaders:
         print(f"nothing to send in {spool}")
         return DONE
     server = _settings.server()
     if server is None:
-        say("no server configured; run `platform login`, or set PLATFORM_URL and PLATFORM_TOKEN")
+        notify("no server configured; run `platform login`, or set PLATFORM_URL and PLATFORM_TOKEN")
         return FAILED
     client: Optional[Client] = None
     sent: dict[str, int] = {}
-    refused = 0
+    rejected = 0
     try:
         client = Client(server)
-        for shipment in shipments:
-            ended = end_if_dead(shipment.folder)
+        for uploader in uploaders:
+            ended = end_if_dead(uploader.folder)
             try:
-                while shipment.step(client):
+                while uploader.step(client):
                     pass
-            except Refused as refusal:
-                if refusal.status == 401:
+            except Rejected as rejection:
+                if rejection.status == 401:
                     raise
                 # The other runs of the spool may fare better.
-                say(f"run {shipment.run}: {server.url} rejected its records ({refusal.message})")
-                refused += 1
+                notify(f"run {uploader.run}: {server.url} rejected its records ({rejection.message})")
+                rejected += 1
                 ended = False
-            refused += shipment.refused
-            sent[shipment.run] = sent.get(shipment.run, 0) + shipment.sent
+            rejected += uploader.rejected
+            sent[uploader.run] = sent.get(uploader.run, 0) + uploader.sent
             if ended:
-                shipment.clear()
+                uploader.clear()
     except Unreachable as error:
-        say(f"{server.url} is unreachable ({error}); nothing is lost, run `platform sync` again later")
+        notify(f"{server.url} is unreachable ({error}); nothing is lost, run `platform sync` again later")
         return UNAVAILABLE
-    except Refused as refusal:
-        say(f"{server.url} rejected the token ({refusal.message}); run `platform login`")
+    except Rejected as rejection:
+        notify(f"{server.url} rejected the token ({rejection.message}); run `platform login`")
         return UNAUTHENTICATED
     finally:
         if client is not None:
             client.close()
         for run, count in sorted(sent.items()):
             print(f"run {run}: {count} records sent")
-    return FAILED if refused else DONE
+    return FAILED if rejected else DONE
 
 
 def writers(spool: str) -> list[str]:
@@ -91,7 +91,7 @@ def end_if_dead(folder: str) -> bool:
     marker = os.path.join(folder, "closed")
     if os.path.exists(marker):
         return True
-    segments = Shipment(folder).segments()
+    segments = Uploader(folder).segments()
     if not segments:
         return False
     path = os.path.join(folder, segment_name(segments[-1]))

@@ -119,8 +119,8 @@ class Devices:
     def __init__(self) -> None:
         self._library: Any = None
         self._handles: list[tuple[int, Any]] = []
-        asked = self._asked()
-        if asked is not None and not asked:
+        requested = self._visible_ids()
+        if requested is not None and not requested:
             return
         try:
             import ctypes
@@ -130,12 +130,12 @@ class Devices:
             if library.nvmlInit_v2() != 0:
                 return
             self._library = library
-            self._find(asked)
+            self._find(requested)
         except (ImportError, OSError, AttributeError):
             self._library = None
 
     @staticmethod
-    def _asked() -> Optional[list[str]]:
+    def _visible_ids() -> Optional[list[str]]:
         """Ids of real devices in the order this process sees them; None: every device there is."""
         text = os.environ.get("PLATFORM_DEVICES")
         if text:
@@ -151,21 +151,21 @@ class Devices:
             return None
         return [part.strip() for part in visible.split(",") if part.strip() not in ("", "-1")]
 
-    def _find(self, asked: Optional[list[str]]) -> None:
+    def _find(self, requested: Optional[list[str]]) -> None:
         ctypes, library = self._ctypes, self._library
-        if asked is None:
+        if requested is None:
             count = ctypes.c_uint()
             if library.nvmlDeviceGetCount_v2(ctypes.byref(count)) != 0:
                 return
-            asked = [str(index) for index in range(count.value)]
-        for place, name in enumerate(asked):
+            requested = [str(index) for index in range(count.value)]
+        for position, name in enumerate(requested):
             handle = ctypes.c_void_p()
             if name.isdigit():
                 failed = library.nvmlDeviceGetHandleByIndex_v2(ctypes.c_uint(int(name)), ctypes.byref(handle))
             else:
                 failed = library.nvmlDeviceGetHandleByUUID(name.encode(), ctypes.byref(handle))
             if not failed:
-                self._handles.append((place, handle))
+                self._handles.append((position, handle))
 
     def sample(self, prefix: str) -> dict[str, float]:
         """Utilisation and memory of each device; what a device cannot say is left out."""
@@ -175,9 +175,9 @@ class Devices:
         ctypes, library = self._ctypes, self._library
         # nvmlUtilization_t {gpu, memory} in percent; nvmlMemory_t {total, free, used} in bytes.
         rates, memory = (ctypes.c_uint * 2)(), (ctypes.c_ulonglong * 3)()
-        for place, handle in self._handles:
+        for index, handle in self._handles:
             if library.nvmlDeviceGetUtilizationRates(handle, ctypes.byref(rates)) == 0:
-                metrics[f"{prefix}gpu{place}_utilization_percent"] = float(rates[0])
+                metrics[f"{prefix}gpu{index}_utilization_percent"] = float(rates[0])
             if library.nvmlDeviceGetMemoryInfo(handle, ctypes.byref(memory)) == 0:
-                metrics[f"{prefix}gpu{place}_memory_mib"] = round(memory[2] / 2**20, 1)
+                metrics[f"{prefix}gpu{index}_memory_mib"] = round(memory[2] / 2**20, 1)
         return metrics

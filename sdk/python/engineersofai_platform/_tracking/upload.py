@@ -10,8 +10,8 @@ import json
 import os
 import re
 
-from .._client.transport import Client, Refused, quoted
-from .._errors import say
+from .._client.transport import Client, Rejected, quoted
+from .._errors import notify
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 # The contract allows 4 MiB a call; smaller ones keep each answer quick.
 BATCH_BYTES = 2 * 1024 * 1024
 # The store takes no longer record.
-LONGEST_LINE_BYTES = 4 * 1024 * 1024
+MAX_LINE_BYTES = 4 * 1024 * 1024
 # A jump in the numbers past this is a damaged number, not lost records: no process logs so many.
-LARGEST_GAP = 1 << 32
+MAX_GAP = 1 << 32
 _HEAD = re.compile(rb'\{"s":([1-9]\d{0,18}),"k":"(\w+)"')
 _SEGMENT = re.compile(r"\d{8}\.ndjson")
 
 
-class Shipment:
+class Uploader:
     """The delivery of one writer's records."""
 
     def __init__(self, folder: str) -> None:
@@ -36,16 +36,16 @@ class Shipment:
         self.run = os.path.basename(os.path.dirname(folder))
         self.results: dict[int, dict[str, Any]] = {}
         self.sent = 0
-        self.refused = 0
-        self.watermark = self._kept_watermark()
+        self.rejected = 0
+        self.watermark = self._load_watermark()
         self._segment = 1
         self._offset = 0
         self._reached = 0
-        self._told: set[tuple[str, int]] = set()
+        self._reported_lines: set[tuple[str, int]] = set()
         self._batch_bytes = BATCH_BYTES
         self._conflicts = 0
 
-    def _kept_watermark(self) -> int:
+    def _load_watermark(self) -> int:
         try:
             with open(os.path.join(self.folder, "watermark"), encoding="ascii") as file:
                 return int(file.read().strip() or 0)
@@ -78,9 +78,9 @@ class Shipment:
                 pass
             end = content.rfind(b"\n") + 1
             if end:
-                lines, judged = self._sift(path, content[:end], self._offset, ended)
-                self._offset += judged
-                if lines or not judged:
+                lines, consumed = self._validate_lines(path, content[:end], self._offset, ended)
+                self._offset += consumed
+                if lines or not consumed:
                     return lines
                 continue
             later = [number for number in segments if number > self._segment]
@@ -88,22 +88,24 @@ class Shipment:
                 return []
             self._segment, self._offset = later[0], 0
 
-    def _sift(self, path: str, content: bytes, offset: int, ended: bool) -> tuple[list[tuple[int, str, bytes]], int]:
+    def _validate_lines(
+        self, path: str, content: bytes, offset: int, ended: bool
+    ) -> tuple[list[tuple[int, str, bytes]], int]:
         """The lines that the store takes or answers, in order and without a gap: what it can never take
         would hold up every good line behind it for ever (docs/reference/journal.md). And how many bytes
         were judged: a number that jumps waits, with all behind it, for the next one, while there may
         come one."""
         numbered = []
-        begin, judged = offset, len(content)
+        begin, consumed = offset, len(content)
         for line in content.split(b"\n"):
             if line.strip():
                 numbered.append((offset, line, parse(line)))
             offset += len(line) + 1
         lines: list[tuple[int, str, bytes]] = []
         reached = max(self.watermark, self._reached)
-        for at, (place, line, parsed) in enumerate(numbered):
+        for at, (position, line, parsed) in enumerate(numbered):
             if parsed is None:
-                self._tell(path, place, f"it has no sequence number: {line[:60]!r}")
+                self._report_skipped(path, position, f"it has no sequence number: {line[:60]!r}")
                 continue
             sequence, kind = parsed
             if sequence <= reached:
@@ -112,25 +114,25 @@ class Shipment:
                 # A number that the lines behind it do not go on from is itself what is damaged.
                 later = next((after[0] for _, _, after in numbered[at + 1 :] if after is not None), None)
                 if later is None:
-                    later = self._sequence_behind(begin + len(content))
-                too_far = sequence - reached > LARGEST_GAP
+                    later = self._next_sequence(begin + len(content))
+                too_far = sequence - reached > MAX_GAP
                 if later is None and not ended and not too_far:
-                    judged = place - begin
+                    consumed = position - begin
                     break
                 if too_far or (later is not None and later <= sequence):
-                    self._tell(path, place, f"sequence {sequence} comes after {reached}")
+                    self._report_skipped(path, position, f"sequence {sequence} comes after {reached}")
                     continue
-                why = f"records {reached + 1} to {sequence - 1} are not in the journal"
-                lines.append((sequence - 1, "lost", _lost(reached + 1, sequence - 1, why)))
-            if len(line) > LONGEST_LINE_BYTES:
-                why = f"the record has {len(line)} bytes, and the limit is {LONGEST_LINE_BYTES}; log it in parts"
-                kind, line = "lost", _lost(sequence, sequence, why)
+                explanation = f"records {reached + 1} to {sequence - 1} are not in the journal"
+                lines.append((sequence - 1, "lost", _lost(reached + 1, sequence - 1, explanation)))
+            if len(line) > MAX_LINE_BYTES:
+                explanation = f"the record has {len(line)} bytes, and the limit is {MAX_LINE_BYTES}; log it in parts"
+                kind, line = "lost", _lost(sequence, sequence, explanation)
             lines.append((sequence, kind, line))
             reached = sequence
         self._reached = reached
-        return lines, judged
+        return lines, consumed
 
-    def _sequence_behind(self, offset: int) -> Optional[int]:
+    def _next_sequence(self, offset: int) -> Optional[int]:
         """The first sequence from a place in this segment on."""
         for number in self.segments():
             if number < self._segment:
@@ -147,12 +149,12 @@ class Shipment:
                 continue
         return None
 
-    def _tell(self, path: str, place: int, why: str) -> None:
+    def _report_skipped(self, path: str, position: int, explanation: str) -> None:
         """Once for each line, however often it is read again."""
-        if (path, place) not in self._told:
-            self._told.add((path, place))
-            self.refused += 1
-            say(f"run {self.run}: the line at byte {place} of {path} was not recorded: {why}")
+        if (path, position) not in self._reported_lines:
+            self._reported_lines.add((path, position))
+            self.rejected += 1
+            notify(f"run {self.run}: the line at byte {position} of {path} was not recorded: {explanation}")
 
     def _rewind(self) -> None:
         segments = self.segments()
@@ -160,47 +162,47 @@ class Shipment:
 
     def step(self, client: Client) -> bool:
         """Sends one batch; False: nothing was left. Raises Unreachable or Refused."""
-        place = (self._segment, self._offset, self._reached)
+        position = (self._segment, self._offset, self._reached)
         lines = self._read()
         if not lines:
             return False
         try:
             for at, (sequence, kind, line) in enumerate(lines):
                 if kind in ("artifact", "model"):
-                    why = self._upload(client, line)
-                    if why is not None:
-                        lines[at] = (sequence, "lost", _lost(sequence, sequence, why))
+                    explanation = self._upload(client, line)
+                    if explanation is not None:
+                        lines[at] = (sequence, "lost", _lost(sequence, sequence, explanation))
             body = b"\n".join(line for _, _, line in lines) + b"\n"
-            answer = client.expect(
+            result_for = client.expect(
                 "POST",
                 f"/v1/tracking/{quoted(self.run)}/journal?writer={quoted(self.writer)}",
                 body,
                 kind="application/x-ndjson",
             )
-            self._taken(client, lines, answer)
-        except Refused as refusal:
-            self._segment, self._offset, self._reached = place
-            if refusal.status == 409:
-                return self._after_conflict(refusal)
-            if refusal.status == 413 and self._batch_bytes > 64 * 1024:
+            self._handle_response(client, lines, result_for)
+        except Rejected as rejection:
+            self._segment, self._offset, self._reached = position
+            if rejection.status == 409:
+                return self._after_conflict(rejection)
+            if rejection.status == 413 and self._batch_bytes > 64 * 1024:
                 self._batch_bytes //= 4
                 return True
             raise
         except Exception:
-            self._segment, self._offset, self._reached = place
+            self._segment, self._offset, self._reached = position
             raise
         self._conflicts = 0
         return True
 
-    def _after_conflict(self, refusal: Refused) -> bool:
+    def _after_conflict(self, rejection: Rejected) -> bool:
         """The store holds less than we believed: start again from what it names."""
         self._conflicts += 1
-        named = refusal.body.get("watermark")
+        named = rejection.body.get("watermark")
         if not isinstance(named, int):
-            found = re.search(r"(?:watermark|does not follow)\D{0,20}(\d+)", json.dumps(refusal.body))
+            found = re.search(r"(?:watermark|does not follow)\D{0,20}(\d+)", json.dumps(rejection.body))
             named = int(found.group(1)) if found else 0
         if self._conflicts > 5:
-            raise refusal
+            raise rejection
         self.watermark = named
         self._rewind()
         return True
@@ -218,26 +220,26 @@ class Shipment:
                 with open(os.path.join(os.path.dirname(self.folder), "files", address), "rb") as file:
                     length = os.fstat(file.fileno()).st_size
                     client.expect("PUT", f"/v1/blobs/{address}", file, length, "application/octet-stream")
-            except Refused as refusal:
-                if refusal.status in (401, 403):
+            except Rejected as rejection:
+                if rejection.status in (401, 403):
                     raise
                 # A record of what is lost stands in its place, and must not block those behind it.
-                return f"the upload of {entry.get('path')!r} was rejected: {refusal.message}"
+                return f"the upload of {entry.get('path')!r} was rejected: {rejection.message}"
             except FileNotFoundError:
-                say(f"run {self.run}: the file {entry.get('path')!r} is no longer in the spool")
+                notify(f"run {self.run}: the file {entry.get('path')!r} is no longer in the spool")
         return None
 
-    def _taken(self, client: Client, lines: list[tuple[int, str, bytes]], answer: dict[str, Any]) -> None:
-        watermark = answer.get("watermark")
+    def _handle_response(self, client: Client, lines: list[tuple[int, str, bytes]], result_for: dict[str, Any]) -> None:
+        watermark = result_for.get("watermark")
         reached = watermark if isinstance(watermark, int) else lines[-1][0]
-        results = [result for result in answer.get("results") or [] if isinstance(result, dict)]
+        results = [result for result in result_for.get("results") or [] if isinstance(result, dict)]
         for result in results:
             sequence = result.get("sequence")
             if isinstance(sequence, int):
                 self.results[sequence] = result
                 if result.get("error"):
-                    self.refused += 1
-                    say(f"run {self.run}: record {sequence} was rejected: {result['error']}")
+                    self.rejected += 1
+                    notify(f"run {self.run}: record {sequence} was rejected: {result['error']}")
         for sequence, kind, line in lines:
             if kind == "model" and sequence <= reached and sequence not in self.results:
                 found = self._version_of(client, sequence, line)
@@ -254,8 +256,8 @@ class Shipment:
         self.sent += sum(1 for sequence, _, _ in lines if sequence <= reached)
         self.watermark = max(self.watermark, reached)
         try:
-            self._keep_watermark()
-            self._sweep(lines)
+            self._save_watermark()
+            self._delete_uploaded(lines)
         except OSError:
             # A full disk here only means that these lines are sent again some day, and skipped.
             pass
@@ -267,21 +269,21 @@ class Shipment:
         identity = manifest.get("id") if isinstance(manifest, dict) else None
         try:
             view = client.expect("GET", f"/v1/models/{quoted(str(record.get('name')))}")
-        except Refused:
+        except Rejected:
             return None
         for version in view.get("versions") or []:  # type: ignore[attr-defined]
             if identity and version.get("manifest", {}).get("id") == identity:
                 return {"sequence": sequence, "model": record.get("name"), "version": version.get("version")}
         return None
 
-    def _keep_watermark(self) -> None:
+    def _save_watermark(self) -> None:
         path = os.path.join(self.folder, "watermark")
         temporary = f"{path}.{os.getpid()}"
         with open(temporary, "w", encoding="ascii") as file:
             file.write(str(self.watermark))
         os.replace(temporary, path)
 
-    def _sweep(self, lines: list[tuple[int, str, bytes]]) -> None:
+    def _delete_uploaded(self, lines: list[tuple[int, str, bytes]]) -> None:
         """Deletes what is delivered: files these lines referred to, and segments behind the place."""
         for sequence, kind, line in lines:
             if kind in ("artifact", "model") and sequence <= self.watermark:
@@ -332,9 +334,9 @@ def _files(line: bytes) -> list[dict[str, Any]]:
     return [entry for entry in files if isinstance(entry, dict)] if isinstance(files, list) else []
 
 
-def _lost(first: int, through: int, why: str) -> bytes:
+def _lost(first: int, through: int, explanation: str) -> bytes:
     """The record that stands for those from `first` to `through`."""
-    record = {"s": first, "through": through, "k": "lost", "why": why}
+    record = {"s": first, "through": through, "k": "lost", "why": explanation}
     return json.dumps(record, separators=(",", ":")).encode()
 
 

@@ -22,29 +22,29 @@ def main() -> None:
     parser.add_argument("--param", action="append", default=[])
     parser.add_argument("script")
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
-    given = parser.parse_args()
-    command_line.is_fresh = given.fresh
-    command_line.parameters = dict(pair.split("=", 1) for pair in given.param)
+    args = parser.parse_args()
+    command_line.is_fresh = args.fresh
+    command_line.parameters = dict(pair.split("=", 1) for pair in args.param)
     if (_settings.platform_run() or "").startswith("run-"):
         # Before the script can write into the folder.
         states.manifest()
-    module = script.as_main(given.script, given.arguments)
-    if given.name:
+    module = script.as_main(args.script, args.arguments)
+    if args.name:
         script.define(module)
         variables.mark_baseline()
     else:
-        tree = script.parsed(given.script)
+        tree = script.parsed(args.script)
         for guard in filter(script.is_main_guard, list(tree.body)):
             tree.body.insert(tree.body.index(guard), ast.parse("__mark_baseline__()").body[0])
         vars(module)["__mark_baseline__"] = variables.mark_baseline
         exec(compile(tree, str(module.__file__), "exec", dont_inherit=True), vars(module))
         if command_line.was_called or any(map(script.is_main_guard, tree.body)):
             return
-    pipelines = {name: one for name, one in vars(module).items() if isinstance(one, Pipeline)}
-    own = [name for name, one in pipelines.items() if one.__module__ == "__main__"]
-    name = given.name or next(iter(own), None)
+    pipelines = {name: item for name, item in vars(module).items() if isinstance(item, Pipeline)}
+    own = [name for name, item in pipelines.items() if item.__module__ == "__main__"]
+    name = args.name or next(iter(own), None)
     if name not in pipelines:
-        raise PlatformError(f"{given.script} has no pipeline {name!r}; it has {', '.join(pipelines) or 'none'}")
+        raise PlatformError(f"{args.script} has no pipeline {name!r}; it has {', '.join(pipelines) or 'none'}")
     pipelines[name]()
 
 

@@ -12,7 +12,7 @@ import time
 
 from .. import _settings
 from .._client import transport
-from .._errors import PlatformError, say
+from .._errors import PlatformError, notify
 from .._tracking.journal import sha256_of
 from .results import StoredResult, metrics_of
 from .saving import DEPENDENCIES, DOCUMENT, RESULT_TAG
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     T = TypeVar("T")
 
 # A coordinator that is away for longer has let the run's lease end anyway; this bounds a store that stays down.
-PATIENCE_SECONDS = 3600.0
-FIRST_PAUSE_SECONDS, LONGEST_PAUSE_SECONDS = 0.1, 5.0
+TIMEOUT_SECONDS = 3600.0
+FIRST_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.1, 5.0
 
 
-class Refusal(PlatformError):
+class ApiError(PlatformError):
     """The platform has said no."""
 
-    def __init__(self, refused: transport.Refused) -> None:
-        super().__init__(refused.with_allowed())
-        self.status = refused.status
+    def __init__(self, rejected: transport.Rejected) -> None:
+        super().__init__(rejected.with_allowed())
+        self.status = rejected.status
 
 
 class Connection:
@@ -50,41 +50,41 @@ class Connection:
         self.folder = tempfile.mkdtemp(prefix="platform-pipeline-")
         atexit.register(shutil.rmtree, self.folder, ignore_errors=True)
 
-    def _patiently(self, request: Callable[[transport.Client], T]) -> T:
+    def _with_retries(self, request: Callable[[transport.Client], T]) -> T:
         if not hasattr(self._own, "client"):
             self._own.client = transport.Client(self._server)
-        until, pause = time.monotonic() + PATIENCE_SECONDS, FIRST_PAUSE_SECONDS
+        until, pause = time.monotonic() + TIMEOUT_SECONDS, FIRST_PAUSE_SECONDS
         while True:
             try:
                 return request(self._own.client)
-            except transport.Refused as refused:
-                raise Refusal(refused) from None
+            except transport.Rejected as rejected:
+                raise ApiError(rejected) from None
             except transport.Unreachable as error:
                 if time.monotonic() >= until:
                     raise PlatformError(f"no response from the platform at {self._server.url}: {error}") from None
-                if pause == LONGEST_PAUSE_SECONDS:
-                    say(f"no response from the platform ({error}); retrying", once=("unanswered", until))
-                self._own.client.try_another()
+                if pause == MAX_PAUSE_SECONDS:
+                    notify(f"no response from the platform ({error}); retrying", once=("unanswered", until))
+                self._own.client.fail_over()
                 time.sleep(pause)
-                pause = min(2 * pause, LONGEST_PAUSE_SECONDS)
+                pause = min(2 * pause, MAX_PAUSE_SECONDS)
 
     def get(self, path: str) -> dict[str, Any]:
         """What is at a path."""
-        return self._patiently(lambda client: client.expect("GET", path))
+        return self._with_retries(lambda client: client.expect("GET", path))
 
     def find(self, path: str) -> Optional[dict[str, Any]]:
         """The same; None if there is nothing."""
         try:
             return self.get(path)
-        except Refusal as refusal:
-            if refusal.status != 404:
+        except ApiError as rejection:
+            if rejection.status != 404:
                 raise
             return None
 
     def post(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         """Makes a change once, however often it has to be sent."""
         content, key = json.dumps(body).encode(), os.urandom(16).hex()
-        return self._patiently(lambda client: client.expect("POST", path, content, key=key))
+        return self._with_retries(lambda client: client.expect("POST", path, content, key=key))
 
     def upload(self, folder: str, sha256: str) -> None:
         """Stores the file of this name, unless the platform has it."""
@@ -95,7 +95,7 @@ class Connection:
                     size = os.fstat(file.fileno()).st_size
                     client.expect("PUT", f"/v1/blobs/{sha256}", file, size, "application/octet-stream")
 
-        self._patiently(put)
+        self._with_retries(put)
 
     def upload_document(self, document: dict[str, Any]) -> tuple[str, int]:
         """Stores JSON. Returns its SHA-256 and size."""
@@ -117,15 +117,15 @@ class Connection:
             os.replace(partial, path)
 
         if not os.path.exists(path):
-            self._patiently(download)
+            self._with_retries(download)
         return path
 
     def _stored(self, run: str) -> tuple[dict[str, Any], dict[str, Any]]:
         """The tracked run, and the files of its result by name. There are none unless all are stored."""
         tracked = self.find(f"/v1/tracking/{run}") or {}
         folder, _, count = tracked.get("tags", {}).get(RESULT_TAG, "").partition(":")
-        own = [one for one in tracked.get("artifacts", []) if one["path"].startswith(folder + "/")]
-        return tracked, {one["path"].partition("/")[2]: one for one in own if len(own) >= int(count)}
+        own = [item for item in tracked.get("artifacts", []) if item["path"].startswith(folder + "/")]
+        return tracked, {item["path"].partition("/")[2]: item for item in own if len(own) >= int(count)}
 
     def dependencies(self, run: str) -> Optional[dict[str, Any]]:
         """The record of what a step has read. Steps of earlier versions have none."""
@@ -139,8 +139,8 @@ class Connection:
         document = stored.get(DOCUMENT)
         if document is None:
             return None
-        files = {one["sha256"]: one["size_bytes"] for one in stored.values()}
+        files = {item["sha256"]: item["size_bytes"] for item in stored.values()}
         metrics = metrics_of({key: latest["value"] for key, latest in tracked["metrics"].items()})
         is_in_run = _settings.platform_run() is not None
-        about = (run, metrics, tracked["params"], cached, resources)
-        return StoredResult({"$file": document["sha256"]}, files, self.fetch, is_in_run, *about)
+        metadata = (run, metrics, tracked["params"], cached, resources)
+        return StoredResult({"$file": document["sha256"]}, files, self.fetch, is_in_run, *metadata)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from .. import _process, _settings
-from .._errors import PlatformError, say
+from .._errors import PlatformError, notify
 from . import options, script
 from .definitions import PipelineDefinition, Step, called
 
@@ -29,10 +29,10 @@ def step(
     `time_limit`, `retries` and `tags`. With `cache=False` it runs every time. Arguments in `by_name` are not read even
     if they name a file or URL. `at_most` limits how many runs of one `map` are under way.
     """
-    asked = options.resources(resources)
+    requested = options.resources(resources)
 
     def declare(function: Callable[..., Any]) -> Step:
-        return Step(function, asked, cache, by_name, at_most)
+        return Step(function, requested, cache, by_name, at_most)
 
     return declare if function is None else declare(function)
 
@@ -59,7 +59,7 @@ class Pipeline(PipelineDefinition):
                 from .drivers.submission import submit
 
                 return submit(self, arguments)
-            say(f"pipeline {self.name} runs in this process: to run it on the platform, put it into a file")
+            notify(f"pipeline {self.name} runs in this process: to run it on the platform, put it into a file")
         from .drivers.local import Local
 
         return Local(self).drive(arguments)

@@ -58,7 +58,7 @@ class Step:
 
         Several lists go in step, as with `zip`. To give every run a whole list, make it a tuple.
         """
-        lists = {place: list(value) for place, value in [*enumerate(args), *kwargs.items()] if _is_mapped(value)}
+        lists = {index: list(value) for index, value in [*enumerate(args), *kwargs.items()] if _is_mapped(value)}
         lengths = sorted({len(items) for items in lists.values()})
         if not lengths:
             raise PlatformError(f"{self.name}.map has nothing to iterate over; give one argument as a list or a range")
@@ -70,9 +70,9 @@ class Step:
 
         def calls() -> Iterator[Call]:
             for at in range(lengths[0]):
-                own = {place: items[at] for place, items in lists.items()}
+                own = {index: items[at] for index, items in lists.items()}
                 yield (
-                    tuple(own.get(place, value) for place, value in enumerate(args)),
+                    tuple(own.get(index, value) for index, value in enumerate(args)),
                     {name: own.get(name, value) for name, value in kwargs.items()},
                 )
 

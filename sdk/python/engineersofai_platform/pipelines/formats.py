@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     class Format(NamedTuple):
         """The ending of its files, whether it fits a value, how that is written and read, and whether reading runs code."""
 
-        ending: str
+        extension: str
         fits: Callable[[Any], bool]
         write: Callable[[Any, str], object]
         read: Callable[[str, Any], Any]
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 else:
     from collections import namedtuple
 
-    Format = namedtuple("Format", "ending fits write read runs_code")
+    Format = namedtuple("Format", "extension fits write read runs_code")
 
 # What `save_pretrained` leaves out.
 _STATE = "platform_state.json"
@@ -73,10 +73,10 @@ def _write_pandas(table: Any, path: str) -> None:
     back = pandas.read_parquet(path)
     pandas.testing.assert_frame_equal(back, table, check_exact=True, check_index_type=True, check_column_type=True)
     for name in table.columns:
-        one, other = table[name], back[name]
+        item, other = table[name], back[name]
         # The comparison above accepts None for NaN, and another class of time zone.
-        is_same = type(getattr(one.dtype, "tz", None)) is type(getattr(other.dtype, "tz", None))
-        if not is_same or one.dtype == object and any(type(a) is not type(b) for a, b in zip(one, other)):
+        is_same = type(getattr(item.dtype, "tz", None)) is type(getattr(other.dtype, "tz", None))
+        if not is_same or item.dtype == object and any(type(a) is not type(b) for a, b in zip(item, other)):
             raise ValueError(f"Parquet changes the column {name}")
 
 
@@ -248,7 +248,7 @@ def write(value: Any, folder: str) -> tuple[str, dict[str, str]]:
     failure = None
     for name, format in FORMATS.items():
         if format.fits(value):
-            path = os.path.join(folder, f"value.{format.ending}")
+            path = os.path.join(folder, f"value.{format.extension}")
             try:
                 format.write(value, path)
             except (OSError, PlatformError):
@@ -264,10 +264,10 @@ def write(value: Any, folder: str) -> tuple[str, dict[str, str]]:
     )
 
 
-def read(path: str, about: dict[str, Any]) -> Any:
+def read(path: str, metadata: dict[str, Any]) -> Any:
     """The value in a file."""
-    module, _, name = about.get("class", "").partition(":")
-    return FORMATS[about["format"]].read(path, getattr(_of(module), name) if module else None)
+    module, _, name = metadata.get("class", "").partition(":")
+    return FORMATS[metadata["format"]].read(path, getattr(_of(module), name) if module else None)
 
 
 def pack(folder: str, path: str) -> None:
@@ -284,7 +284,7 @@ def pack(folder: str, path: str) -> None:
         archive.add(folder, ".", filter=plain)
 
 
-def _place(path: str, name: str) -> str:
+def _named_path(path: str, name: str) -> str:
     """Where the content of a stored file appears under a name."""
     os.makedirs(path + ".d", exist_ok=True)
     name = os.path.basename(name)
@@ -293,18 +293,18 @@ def _place(path: str, name: str) -> str:
 
 def named(path: str, name: str) -> str:
     """A stored file under its own name: programs judge files by their endings."""
-    place = _place(path, name)
-    if not os.path.exists(place):
-        os.link(path, place)
-    return place
+    location = _named_path(path, name)
+    if not os.path.exists(location):
+        os.link(path, location)
+    return location
 
 
 def unpacked(path: str, name: str) -> str:
     """The folder that `pack` has written."""
     import tarfile
 
-    place = _place(path, name)
-    if not os.path.isdir(place):
+    location = _named_path(path, name)
+    if not os.path.isdir(location):
         with tarfile.open(path) as archive:
             for entry in archive:
                 is_within = not os.path.isabs(entry.name) and ".." not in entry.name.split("/")
@@ -312,5 +312,5 @@ def unpacked(path: str, name: str) -> str:
                     raise PlatformError(f"the stored folder {name!r} has an unsafe entry: {entry.name!r}")
             # Pythons without filters get the same by the check above.
             filtered: dict[str, Any] = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
-            archive.extractall(place, **filtered)
-    return place
+            archive.extractall(location, **filtered)
+    return location

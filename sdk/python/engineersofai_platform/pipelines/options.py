@@ -52,7 +52,7 @@ def tags_of(value: Any) -> dict[str, str]:
     """Cost tags as text."""
     if not hasattr(value, "items"):
         raise ValueError('a mapping such as {"team": "nlp"}')
-    return {str(key): str(one) for key, one in value.items()}
+    return {str(key): str(item) for key, item in value.items()}
 
 
 def _gpus(value: Any) -> dict[str, int]:
@@ -78,10 +78,10 @@ _FIELDS: dict[str, Callable[[Any], dict[str, Any]]] = {
 }
 
 
-def resources(asked: Mapping[str, Any]) -> dict[str, Any]:
+def resources(requested: Mapping[str, Any]) -> dict[str, Any]:
     """The `options` of a request for a step."""
     options: dict[str, Any] = {}
-    for name, value in asked.items():
+    for name, value in requested.items():
         if name not in _FIELDS:
             allowed = ", ".join([*_FIELDS, "cache", "by_name", "at_most"])
             raise PlatformError(f"@step has no option {name!r}; the options are {allowed}")

@@ -11,7 +11,7 @@ import pathlib
 import re
 import typing
 
-from .._errors import PlatformError, say
+from .._errors import PlatformError, notify
 from .values import Decoder, Encoder, text_of
 
 TYPE_CHECKING = False
@@ -85,7 +85,7 @@ def parse(text: str, parameter: inspect.Parameter) -> Any:
         allowed = ", or ".join(words for _, words in readers)
         raise PlatformError(f"{given} is not valid; expected {allowed}; to pass text, quote it: '\"{text}\"'")
     if _BOOLEANS.get(text.lower()) is False:
-        say(f"{given} is passed as text, which counts as true; write false, or declare `{parameter.name}: bool`")
+        notify(f"{given} is passed as text, which counts as true; write false, or declare `{parameter.name}: bool`")
     return text
 
 

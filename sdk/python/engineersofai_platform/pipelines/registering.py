@@ -41,8 +41,8 @@ def registered(result: Any, name: str, options: dict[str, Any], resources: dict[
         raise PlatformError(
             "result.register works only inside a pipeline; elsewhere use run.register_model(result.value)"
         )
-    kept = {key: value for key, value in resources.items() if key in _SAME_AS_IN_TRAINING}
-    step = Step(register, kept, by_name=("name", "metrics", "params"))
+    retained = {key: value for key, value in resources.items() if key in _SAME_AS_IN_TRAINING}
+    step = Step(register, retained, by_name=("name", "metrics", "params"))
     done = step(result, name, dict(sorted(result.metrics.items())), result.params, options)
-    answer = {"version": done.value}
-    return ModelVersion(name, done.run, lambda seconds: answer)
+    result_for = {"version": done.value}
+    return ModelVersion(name, done.run, lambda seconds: result_for)

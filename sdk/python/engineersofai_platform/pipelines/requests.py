@@ -8,7 +8,7 @@ import sys
 import tempfile
 from contextlib import nullcontext
 
-from .._errors import PlatformError, say
+from .._errors import PlatformError, notify
 from . import script, variables
 from .caching import code, fingerprints
 from .caching.states import INPUTS
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from .definitions import Step
 
 # Longer arguments travel as a file. The command of a run is in the replicated state.
-LONGEST_CALL = 2048
+MAX_INLINE_CALL_BYTES = 2048
 # What the server takes: data sources of a step, and bytes of a run's name.
-MOST_SOURCES, LONGEST_NAME = 100, 128
+MAX_SOURCES, MAX_NAME_BYTES = 100, 128
 # Resources that may change what a step computes. The server adds the image.
 _IN_KEY = ("gpus", "gpu_share_milli")
 
@@ -58,16 +58,16 @@ class _Argument(Encoder):
         if not self._is_read:
             self.names.add(value)
         elif fingerprints.names_data(value):
-            self._look_at(value)
+            self._fingerprint(value)
         return super().text(value)
 
-    def _look_at(self, address: str) -> None:
+    def _fingerprint(self, address: str) -> None:
         name = os.path.relpath(address, script.ROOT) if address.startswith(script.ROOT + os.sep) else address
         try:
             self.data[name] = fingerprints.fingerprint(address)
         except PlatformError as error:
             self.data[name] = None
-            say(f"{error}; steps that take it are not cached, unless they name the argument in by_name", once=name)
+            notify(f"{error}; steps that take it are not cached, unless they name the argument in by_name", once=name)
 
 
 def _may_be_stored(value: Any) -> bool:
@@ -89,11 +89,13 @@ class Requests:
             allowed = ", ".join(self._signature.parameters)
             raise PlatformError(f"by_name of step {step.name} names {unknown[0]!r}; its parameters are {allowed}")
         self._globals: list[_Argument] = []
-        for variable in sorted(variables.changed(step), key=lambda one: one[0]):
+        for variable in sorted(variables.changed(step), key=lambda item: item[0]):
             try:
                 self._globals.append(_Argument(variable, False, connection))
             except PlatformError as error:
-                say(f"steps do not see the change of the global variable {variable[0][2]}: {error}", once=variable[0])
+                notify(
+                    f"steps do not see the change of the global variable {variable[0][2]}: {error}", once=variable[0]
+                )
 
     def make(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Request:
         """The request for one call."""
@@ -105,31 +107,33 @@ class Requests:
         name = _run_name(step.name, bound.arguments)
         bound.apply_defaults()
         arguments = {name: self._argument(name, value) for name, value in bound.arguments.items()}
-        expressions = {self._marked(name): one.expression for name, one in arguments.items()}
+        expressions = {self._marked(name): item.expression for name, item in arguments.items()}
         if self._globals:
-            expressions[GLOBALS] = [one.expression for one in self._globals]
+            expressions[GLOBALS] = [item.expression for item in self._globals]
         inputs = [*arguments.values(), *self._globals]
         call = text_of(expressions)
-        files = {sha256: size for one in inputs for sha256, size in one.files.items()}
-        data = {address: found for one in arguments.values() for address, found in one.data.items()}
+        files = {sha256: size for item in inputs for sha256, size in item.files.items()}
+        data = {address: found for item in arguments.values() for address, found in item.data.items()}
         devices = [step.resources.get(name) for name in _IN_KEY]
         key = fingerprints.digest(self._code.hash, self._packages, devices, call, text_of(sorted(data.items())))
         # A global variable may hold a credential, which must not appear in the command of a run.
-        if len(call) > LONGEST_CALL or self._globals:
+        if len(call) > MAX_INLINE_CALL_BYTES or self._globals:
             sha256, size = self._connection.upload_document({"value": expressions})
             call, files[sha256] = text_of({"$file": sha256}), size
-        sources = [*data.items(), *self._code.files.items()][:MOST_SOURCES]
+        sources = [*data.items(), *self._code.files.items()][:MAX_SOURCES]
         request = {
             "function": step.name,
             "name": name,
             "key": key,
             "code": self._code.hash,
             "command": _command(step, call),
-            "files": [{"path": f"{INPUTS}/{one}", "sha256": one, "size_bytes": files[one]} for one in sorted(files)],
-            "needs": list(dict.fromkeys(run for one in inputs for run in one.needs)),
+            "files": [
+                {"path": f"{INPUTS}/{item}", "sha256": item, "size_bytes": files[item]} for item in sorted(files)
+            ],
+            "needs": list(dict.fromkeys(run for item in inputs for run in item.needs)),
             "data": [{"address": fingerprints.shown(address), "fingerprint": found} for address, found in sources],
         }
-        return Request(request, data, {text for one in arguments.values() for text in one.names})
+        return Request(request, data, {text for item in arguments.values() for text in item.names})
 
     def _argument(self, name: str, value: Any) -> _Argument:
         if name not in self._last or self._last[name].value is not value:
@@ -163,4 +167,4 @@ def _run_name(function: str, arguments: dict[str, Any]) -> str:
         if text is not None and len(text) <= 32 and text.isprintable():
             shown.append(f"{name}={text}")
     name = f"{function}({', '.join(shown)})" if shown else function
-    return name if len(name.encode()) <= LONGEST_NAME else function
+    return name if len(name.encode()) <= MAX_NAME_BYTES else function

@@ -110,7 +110,7 @@ class Result(Reference):
     def __repr__(self) -> str:
         return f"<result of {self.run}>"
 
-    def _like(self) -> tuple[str, dict[str, float], dict[str, Any], bool, dict[str, Any]]:
+    def _metadata(self) -> tuple[str, dict[str, float], dict[str, Any], bool, dict[str, Any]]:
         return self.run, self.metrics, self.params, self.cached, self._resources
 
 
@@ -119,8 +119,8 @@ class LocalResult(Result):
 
     __slots__ = ("_value",)
 
-    def __init__(self, value: Any, *about: Any) -> None:
-        super().__init__(*about)
+    def __init__(self, value: Any, *metadata: Any) -> None:
+        super().__init__(*metadata)
         self._value = value
 
     def encoded(self, encoder: Encoder) -> Any:
@@ -130,10 +130,10 @@ class LocalResult(Result):
         return self._value
 
     def __getitem__(self, key: Any) -> Result:
-        return LocalResult(self._value[key], *self._like())
+        return LocalResult(self._value[key], *self._metadata())
 
     def __iter__(self) -> Iterator[Result]:
-        return (LocalResult(item, *self._like()) for item in self._value)
+        return (LocalResult(item, *self._metadata()) for item in self._value)
 
 
 class StoredResult(Result):
@@ -147,9 +147,9 @@ class StoredResult(Result):
         files: dict[str, int],
         fetch: Callable[[str], str],
         is_in_run: bool,
-        *about: Any,
+        *metadata: Any,
     ) -> None:
-        super().__init__(*about)
+        super().__init__(*metadata)
         self._expression = expression
         self._files = files
         self._fetch = fetch
@@ -183,7 +183,7 @@ class StoredResult(Result):
 
     def _part(self, expression: Any, run: Optional[str]) -> Result:
         files = dict(stored_in(expression))
-        return StoredResult({"$part": [expression, run]}, files, self._fetch, self._is_in_run, *self._like())
+        return StoredResult({"$part": [expression, run]}, files, self._fetch, self._is_in_run, *self._metadata())
 
     def __getitem__(self, key: Any) -> Result:
         members, run = self._members()

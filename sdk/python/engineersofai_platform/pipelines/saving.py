@@ -34,18 +34,18 @@ def _exists(path: str, stat: Callable[[str], object] = os.stat) -> bool:
 class ResultEncoder(Encoder):
     """Stores the files that a result names, because the folders of a run end with it."""
 
-    def __init__(self, folder: str, began: float) -> None:
+    def __init__(self, folder: str, started: float) -> None:
         super().__init__(folder)
-        self._began = began - _CLOCK_LAG_SECONDS
+        self._began = started - _CLOCK_LAG_SECONDS
         # Whether the result names something that may change although the name does not.
         self.names_data = False
 
     def text(self, value: str) -> Any:
         # The trace of a step does not see this call, so a result with many strings does not fill its record.
-        is_there = len(value) < 4096 and value.strip("./") != "" and _exists(value)
-        if is_there and self._is_scratch(value):
+        exists = len(value) < 4096 and value.strip("./") != "" and _exists(value)
+        if exists and self._is_scratch(value):
             return self._content(value, "str")
-        self.names_data = self.names_data or "://" in value or is_there and os.path.isabs(value)
+        self.names_data = self.names_data or "://" in value or exists and os.path.isabs(value)
         return super().text(value)
 
     def path(self, value: os.PathLike[str]) -> Any:
@@ -60,17 +60,17 @@ class ResultEncoder(Encoder):
         return real.startswith(tuple(folders)) and os.stat(real).st_ctime >= self._began
 
     def _content(self, path: str, kind: str) -> Any:
-        about = {"name": os.path.basename(os.path.abspath(path)), "as": kind}
+        metadata = {"name": os.path.basename(os.path.abspath(path)), "as": kind}
 
         def write(staging: str) -> tuple[str, dict[str, str]]:
             from . import formats
 
             if not os.path.isdir(path):
-                return path, {"format": "file", **about}
+                return path, {"format": "file", **metadata}
             formats.pack(path, os.path.join(staging, "folder.tar"))
-            return os.path.join(staging, "folder.tar"), {"format": "folder", **about}
+            return os.path.join(staging, "folder.tar"), {"format": "folder", **metadata}
 
-        return self.keep(write, "path")
+        return self.store_with(write, "path")
 
 
 def params_of(arguments: Mapping[str, Any]) -> dict[str, Any]:
@@ -82,9 +82,9 @@ def params_of(arguments: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def save(run: Run, value: Any, began: float, dependencies: Optional[Callable[[], dict[str, Any]]] = None) -> None:
+def save(run: Run, value: Any, started: float, dependencies: Optional[Callable[[], dict[str, Any]]] = None) -> None:
     """Records a result. `began` is when the function was called."""
-    encoder = ResultEncoder(run._recorder.journal.files_folder, began)
+    encoder = ResultEncoder(run._recorder.journal.files_folder, started)
     document = {"value": encoder.encode(value)}
     if value is None or encoder.names_data:
         # What the step has made is outside the result, so that two equal results do not mean equal data.
@@ -95,7 +95,7 @@ def save(run: Run, value: Any, began: float, dependencies: Optional[Callable[[],
         names[encoder.in_file(dependencies())[0]] = DEPENDENCIES
     attempt = os.environ.get("PLATFORM_ATTEMPT", "1")
     folder = "result" if attempt == "1" else f"result-{attempt}"
-    for sha256, ending in encoder.written.items():
-        name = names.get(sha256) or sha256[:16] + (ending if ending[1:].isalnum() else "")
+    for sha256, extension in encoder.written.items():
+        name = names.get(sha256) or sha256[:16] + (extension if extension[1:].isalnum() else "")
         run._record_now("artifact", path=f"{folder}/{name}", sha256=sha256, size_bytes=encoder.files[sha256])
     run.set_tags({RESULT_TAG: f"{folder}:{len(encoder.written)}"})

@@ -14,7 +14,7 @@ import time
 
 from .. import _process
 from .._errors import PlatformError
-from .._starting import lending, training_run
+from .._starting import step_run, training_run
 from . import saving, script
 from .caching import dependencies
 from .caching.states import INPUTS, MANIFEST, manifest
@@ -85,17 +85,17 @@ def main(path: str, target: str, call: str, *arguments: str) -> int:
             variables.apply(given.pop(GLOBALS))
         run.log_params(saving.params_of(given))
         args, kwargs = _call_of(given)
-        began = time.time()
-        with lending(run):
+        started = time.time()
+        with step_run(run):
             value = function(*args, **kwargs)
-        saving.save(run, value, began, lambda: dependencies.record(trace, strings))
+        saving.save(run, value, started, lambda: dependencies.record(trace, strings))
     except (Exception, SystemExit) as error:
         # Also `sys.exit(0)`: a step that has no result has not succeeded.
         error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
-        told = _process.traceback_of(error)
-        sys.stderr.write(told)
+        message = _process.traceback_of(error)
+        sys.stderr.write(message)
         run.set_tags({saving.ERROR_TAG: f"{type(error).__module__}:{type(error).__qualname__}"})
-        run.close("failed", told)
+        run.close("failed", message)
         return 1
     run.close()
     return 0

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 # A list or dictionary with more members that are not plain is stored as one pickle, not as a file for each.
-MOST_FILES = 64
+MAX_FILES = 64
 _SCALARS = (type(None), bool, int, float, str)
 _SEQUENCES: dict[type, str] = {list: "", tuple: "$tuple", set: "$set", frozenset: "$frozenset"}
 
@@ -56,7 +56,7 @@ class Encoder:
     def encode(self, value: Any) -> Any:
         """The expression for a value."""
         try:
-            is_one_file = _is_container(value) and _count_files(value) > MOST_FILES
+            is_one_file = _is_container(value) and _count_files(value) > MAX_FILES
         except RecursionError:
             # It contains itself.
             is_one_file = True
@@ -98,9 +98,9 @@ class Encoder:
         """Writes a value in the format of its kind."""
         from . import formats
 
-        return self.keep(lambda folder: formats.write(value, folder), type(value).__name__)
+        return self.store_with(lambda folder: formats.write(value, folder), type(value).__name__)
 
-    def keep(self, write: Callable[[str], tuple[str, dict[str, str]]], what: str) -> Any:
+    def store_with(self, write: Callable[[str], tuple[str, dict[str, str]]], what: str) -> Any:
         """Stores the file that `write` makes in an empty folder, or names outside of it."""
         import shutil
 
@@ -111,13 +111,13 @@ class Encoder:
         staging = os.path.join(self.folder, ".value-" + os.urandom(8).hex())
         os.makedirs(staging, mode=0o700)
         try:
-            path, about = write(staging)
+            path, metadata = write(staging)
             sha256, size = store_file(self.folder, path, move=path.startswith(staging))
         finally:
             shutil.rmtree(staging, ignore_errors=True)
         self.files[sha256] = size
         self.written[sha256] = os.path.splitext(path)[1]
-        return {"$stored": sha256, "size": size, **about}
+        return {"$stored": sha256, "size": size, **metadata}
 
     def in_file(self, document: dict[str, Any]) -> tuple[str, int]:
         """Stores a document whose `value` is an expression. Gives its SHA-256 and size."""
@@ -203,19 +203,19 @@ class Decoder:
             return self._load(expression)
         return {key: self.decode(item) for key, item in expression.items()}
 
-    def _load(self, about: dict[str, Any]) -> Any:
+    def _load(self, metadata: dict[str, Any]) -> Any:
         from . import formats
 
-        if about["format"] in ("file", "folder"):
-            lay_out = formats.named if about["format"] == "file" else formats.unpacked
-            place = lay_out(self.fetch(about["$stored"]), about["name"])
-            return place if about["as"] == "str" else _path(place)
-        if formats.FORMATS[about["format"]].runs_code and not self._runs_code:
+        if metadata["format"] in ("file", "folder"):
+            lay_out = formats.named if metadata["format"] == "file" else formats.unpacked
+            location = lay_out(self.fetch(metadata["$stored"]), metadata["name"])
+            return location if metadata["as"] == "str" else _path(location)
+        if formats.FORMATS[metadata["format"]].runs_code and not self._runs_code:
             raise PlatformError(
-                f"this result is stored as {about['format']}, which runs code when it is loaded, and a colleague's "
+                f"this result is stored as {metadata['format']}, which runs code when it is loaded, and a colleague's "
                 "run may have made it; if you trust it, call result.load(trusted=True)"
             )
-        return formats.read(self.fetch(about["$stored"]), about)
+        return formats.read(self.fetch(metadata["$stored"]), metadata)
 
 
 def _path(text: str) -> Any:

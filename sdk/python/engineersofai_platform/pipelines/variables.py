@@ -62,7 +62,7 @@ def _all() -> Iterator[tuple[Name, Any]]:
             if not name.startswith("__"):
                 yield (module, "", name), value
             if isinstance(value, type) and value.__module__ == module:
-                yield from (((module, name, key), one) for key, one in list(vars(value).items()) if key[0] != "_")
+                yield from (((module, name, key), item) for key, item in list(vars(value).items()) if key[0] != "_")
 
 
 def _hash(value: Any) -> str:
@@ -94,10 +94,10 @@ def _script(*functions: str) -> tuple[set[str], set[str], set[str]]:
     if not os.path.isfile(main.get("__file__", "")):
         return set(), set(), set()
     tree = script.parsed(main["__file__"])
-    kept = sources.statements(main["__file__"], sources.decorators(main), functions)
-    used = {name for one in kept if not script.is_main_guard(one) for name in bundling.used(one)}
-    modified = set(re.findall(r"\w+", " ".join(one for one in _targets(ast.walk(tree)) if not one.isidentifier())))
-    return used | (sources.strings(kept) if "globals" in used else set()), sources.strings([tree]), modified
+    retained = sources.statements(main["__file__"], sources.decorators(main), functions)
+    used = {name for item in retained if not script.is_main_guard(item) for name in bundling.used(item)}
+    modified = set(re.findall(r"\w+", " ".join(item for item in _targets(ast.walk(tree)) if not item.isidentifier())))
+    return used | (sources.strings(retained) if "globals" in used else set()), sources.strings([tree]), modified
 
 
 def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
@@ -161,7 +161,7 @@ def check_guard(pipeline: str) -> None:
     nodes = [node for guard in filter(script.is_main_guard, body) for node in ast.walk(guard)]
     assigned = {re.split(r"\W", target)[0] for target in _targets(nodes)} - {"os", "sys"}
     called = {node.id for node in nodes if isinstance(node, ast.Name)} - {pipeline}
-    for function in (one for one in body if isinstance(one, ast.FunctionDef) and one.name in called):
+    for function in (item for item in body if isinstance(item, ast.FunctionDef) and item.name in called):
         assigned.update(name for node in ast.walk(function) if isinstance(node, ast.Global) for name in node.names)
     lost = ", ".join(sorted(assigned & _script(pipeline)[0]))
     if lost:

@@ -10,14 +10,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any, Optional
 
-    from .._models.introspection import Proposal
-    from .backends.generation import Language
+    from .._models.introspection import InputCandidate
+    from .backends.generation import TextGenerator
     from .backends.truncation import TokenLimit
 
     Predict = Callable[[Any], Any]
 
 
-class Answering:
+class Predictor:
     """A model in memory: one function from inputs to outputs, and what else is known of it."""
 
     def __init__(
@@ -25,27 +25,27 @@ class Answering:
         predict: Predict,
         model: Any = None,
         *,
-        proposals: Optional[Iterable[Proposal]] = None,
-        answers_rows_alone: Optional[bool] = False,
-        widen: Optional[Callable[[int], None]] = None,
+        candidates: Optional[Iterable[InputCandidate]] = None,
+        is_batch_invariant: Optional[bool] = False,
+        set_batch_size: Optional[Callable[[int], None]] = None,
         probabilities: Optional[Predict] = None,
         embed: Optional[Predict] = None,
         token_limit: Optional[TokenLimit] = None,
         classes: Any = None,
-        language: Optional[Language] = None,
+        language: Optional[TextGenerator] = None,
         hint: Optional[str] = None,
-        judges_input: bool = False,
+        validates_input: bool = False,
     ) -> None:
         self.predict = predict
         # What can be asked for its inputs.
         self.model = model
         # Inputs that it may take, where the loader knows them better than the model itself.
-        self.proposals = proposals
+        self.candidates = candidates
         # Each row's answer is the same, to the last digit, whichever rows are asked with it. None: it is a network,
         # which may do so but for rounding, and is tried.
-        self.answers_rows_alone = answers_rows_alone
+        self.is_batch_invariant = is_batch_invariant
         # Has as many rows computed at once, of models that take them one after the other by themselves.
-        self.widen = widen
+        self.set_batch_size = set_batch_size
         # The share of each class, of classifiers that tell it.
         self.probabilities = probabilities
         # Texts to vectors, of models that are made for it.
@@ -57,9 +57,9 @@ class Answering:
         # What writes text on, token by token.
         self.language = language
         # A `ValueError` of its is about the input: a category that it was not fitted with, or a missing value.
-        self.judges_input = judges_input
+        self.validates_input = validates_input
         # It makes floats of every number in a table.
-        self.computes_with_floats = judges_input
+        self.computes_with_floats = validates_input
         # What to do about a model that nobody can try without an example.
         self.hint = hint
 
@@ -78,27 +78,27 @@ _EXACT = (
 def method_of(model: Any) -> Predict:
     """What a model answers with: its `predict`, or the `transform` of one that only prepares."""
     for name in ("predict", "transform", "__call__"):
-        answer = getattr(model, name, None)
-        if answer is not None:
-            return answer  # type: ignore[no-any-return]
+        result_for = getattr(model, name, None)
+        if result_for is not None:
+            return result_for  # type: ignore[no-any-return]
     raise PlatformError(
         f"{type(model).__name__} has no method predict; add one that takes the inputs, and register it again"
     )
 
 
-def of_object(model: Any) -> Answering:
+def of_object(model: Any) -> Predictor:
     """A model of scikit-learn, or an object of somebody's own."""
-    forests.shorten(model)
-    return Answering(
+    forests.optimize(model)
+    return Predictor(
         method_of(model),
         model,
-        answers_rows_alone=_answers_rows_alone(model),
+        is_batch_invariant=_is_batch_invariant(model),
         probabilities=getattr(model, "predict_proba", None),
-        judges_input=type(model).__module__.startswith("sklearn."),
+        validates_input=type(model).__module__.startswith("sklearn."),
     )
 
 
-def _answers_rows_alone(model: Any) -> bool:
+def _is_batch_invariant(model: Any) -> bool:
     """Known of CatBoost's trees and scikit-learn's own classes alone, of a pipeline's steps only all together."""
     if type(model).__module__.startswith("catboost."):
         return True
@@ -106,15 +106,15 @@ def _answers_rows_alone(model: Any) -> bool:
         return False
     for inner in (getattr(model, "best_estimator_", None), getattr(model, "estimator_", None)):
         if inner is not None:
-            return _answers_rows_alone(inner)
+            return _is_batch_invariant(inner)
     steps = getattr(model, "steps", None)
     if steps is not None:
-        return all(_prepares_rows_alone(step) for _, step in steps[:-1]) and _answers_rows_alone(steps[-1][1])
+        return all(_is_row_wise(step) for _, step in steps[:-1]) and _is_batch_invariant(steps[-1][1])
     is_label = hasattr(model, "classes_") or getattr(model, "_estimator_type", "") in ("classifier", "clusterer")
     return is_label or type(model).__module__.startswith(_EXACT)
 
 
-def _prepares_rows_alone(step: Any) -> bool:
+def _is_row_wise(step: Any) -> bool:
     """Whether a step of a pipeline makes of each row what it would make of it alone."""
     if step is None or isinstance(step, str):
         return True
@@ -123,4 +123,8 @@ def _prepares_rows_alone(step: Any) -> bool:
     inner = [
         part[1] for name in ("steps", "transformers_", "transformer_list") for part in getattr(step, name, None) or []
     ]
-    return all(_prepares_rows_alone(part) for part in inner)
+    return all(_is_row_wise(part) for part in inner)
+
+
+# A `LoadedModel` that release 0.1.0 pickled refers to this module and name.
+Answering = Predictor

@@ -28,7 +28,7 @@ from concurrent.futures import ThreadPoolExecutor
 from .. import training_run
 from .._errors import PlatformError
 from .child import Child
-from .command import LONGEST_SOCKET_PATH_BYTES, above_nought
+from .command import MAX_SOCKET_PATH_BYTES, positive_number
 from .loading import manifest_of, ready_within_seconds
 from .schema.inputs import Inputs
 
@@ -48,16 +48,16 @@ LEAK_KIB_PER_REQUEST = 64
 # And in sum, so that a slow model that is asked four times is not judged by a page or two.
 LEAK_MIB = 8
 # Requests that are sent at once, fewer where their answers would take longer than this one after the other.
-CROWD, CROWD_SECONDS = 32, 5.0
+BURST_REQUESTS, BURST_SECONDS = 32, 5.0
 # Nobody waits longer for one answer.
-ANSWER_SECONDS = 120.0
+RESPONSE_TIMEOUT_SECONDS = 120.0
 
 
 class Failed(Exception):
     """The model does not pass."""
 
-    def __init__(self, what: str, given: object = None, allowed: object = None) -> None:
-        super().__init__(what if allowed is None else f"{what} (given {given}, allowed {allowed})")
+    def __init__(self, what: str, actual: object = None, allowed: object = None) -> None:
+        super().__init__(what if allowed is None else f"{what} (given {actual}, allowed {allowed})")
 
 
 class _Connection(http.client.HTTPConnection):
@@ -79,7 +79,7 @@ class _Replica:
     def __init__(self, model_path: str, within_seconds: float) -> None:
         self.within_seconds = within_seconds
         self.folder = tempfile.mkdtemp()
-        if len(os.fsencode(self.folder)) + 2 > LONGEST_SOCKET_PATH_BYTES:
+        if len(os.fsencode(self.folder)) + 2 > MAX_SOCKET_PATH_BYTES:
             os.rmdir(self.folder)
             self.folder = tempfile.mkdtemp(dir="/tmp")
         path = os.path.join(self.folder, "s")
@@ -94,40 +94,40 @@ class _Replica:
             dict(os.environ),
         )
         self._path = path
-        self._connection = _Connection(path, ANSWER_SECONDS)
+        self._connection = _Connection(path, RESPONSE_TIMEOUT_SECONDS)
 
-    def ask(self, method: str, path: str) -> tuple[int, Any]:
+    def request(self, method: str, path: str) -> tuple[int, Any]:
         """Status and JSON of an answer."""
         try:
             self._connection.request(method, path)
-            answer = self._connection.getresponse()
-            return answer.status, json.loads(answer.read())
+            result_for = self._connection.getresponse()
+            return result_for.status, json.loads(result_for.read())
         except (OSError, ValueError, http.client.HTTPException):
             self._connection.close()
             raise
 
-    def answer(self, doing: str) -> tuple[int, Any]:
+    def predict_example(self, phase: str) -> tuple[int, Any]:
         """The answer to the model's example."""
         try:
-            return self.ask("POST", "/example")
+            return self.request("POST", "/example")
         except socket.timeout:
-            self.child.show_where_it_hangs()
-            raise Failed(f"the model timed out after {ANSWER_SECONDS:g} s {doing}") from None
+            self.child.dump_stacks()
+            raise Failed(f"the model timed out after {RESPONSE_TIMEOUT_SECONDS:g} s {phase}") from None
         except (OSError, ValueError, http.client.HTTPException) as error:
             # A connection ends a moment before its process does.
             with contextlib.suppress(Exception):
                 self.child.process.wait(5)
             raise Failed(
-                f"the model's process {self.child.end() or f'closed the connection ({error})'} {doing}"
+                f"the model's process {self.child.end() or f'closed the connection ({error})'} {phase}"
             ) from None
 
-    def ask_apart(self) -> tuple[int, Any]:
+    def request_on_new_connection(self) -> tuple[int, Any]:
         """The answer to the model's example, by a connection of its own."""
-        connection = _Connection(self._path, ANSWER_SECONDS)
+        connection = _Connection(self._path, RESPONSE_TIMEOUT_SECONDS)
         try:
             connection.request("POST", "/example")
-            answer = connection.getresponse()
-            return answer.status, json.loads(answer.read())
+            result_for = connection.getresponse()
+            return result_for.status, json.loads(result_for.read())
         except (OSError, ValueError, http.client.HTTPException) as error:
             with contextlib.suppress(Exception):
                 self.child.process.wait(5)
@@ -138,22 +138,22 @@ class _Replica:
 
     def wait_until_ready(self) -> float:
         """Seconds that it took."""
-        began = time.monotonic()
-        taken = 0.0
-        while taken < self.within_seconds:
+        started = time.monotonic()
+        elapsed = 0.0
+        while elapsed < self.within_seconds:
             with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
                 # Native code that holds the interpreter lets nothing answer.
-                self._connection.timeout = self.within_seconds - taken
-                if self.ask("GET", "/v2/health/ready")[0] == 200:
+                self._connection.timeout = self.within_seconds - elapsed
+                if self.request("GET", "/v2/health/ready")[0] == 200:
                     self._connection.close()
-                    self._connection.timeout = ANSWER_SECONDS
-                    return time.monotonic() - began
+                    self._connection.timeout = RESPONSE_TIMEOUT_SECONDS
+                    return time.monotonic() - started
             end = self.child.end()
             if end is not None:
                 raise Failed(self.child.reason() or f"the model's process {end} while loading")
             time.sleep(0.02)
-            taken = time.monotonic() - began
-        self.child.show_where_it_hangs()
+            elapsed = time.monotonic() - started
+        self.child.dump_stacks()
         seconds = f"{self.within_seconds:g} s"
         raise Failed("the model took too long to load", f"more than {seconds}", seconds)
 
@@ -164,7 +164,7 @@ class _Replica:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
-def _tell(line: str) -> None:
+def _report(line: str) -> None:
     print(line, flush=True)
 
 
@@ -185,24 +185,24 @@ def check(
     replica = _Replica(model_path, ready_within or ready_within_seconds(manifest))
     try:
         seconds = replica.wait_until_ready()
-        replica.child.forget_most_memory()
+        replica.child.reset_peak_memory()
         run.log_metrics({"load_seconds": seconds})
-        _tell(f"ready after {seconds:.1f} s, with {_mib(replica.child.memory_mib())}")
-        _answers_its_example(replica, manifest)
-        middle_ms = _bears_load(replica, run, latency_p99_ms)
-        _bears_a_crowd(replica, middle_ms)
-        memory = replica.child.most_memory_mib()
+        _report(f"ready after {seconds:.1f} s, with {_mib(replica.child.memory_mib())}")
+        _check_example(replica, manifest)
+        median_ms = _check_load(replica, run, latency_p99_ms)
+        _check_concurrency(replica, median_ms)
+        memory = replica.child.peak_memory_mib()
         if memory is not None:
             run.log_metrics({"memory_mib": memory})
             if memory_mib is not None and memory > memory_mib:
                 raise Failed("a replica uses too much memory", _mib(memory), _mib(memory_mib))
     finally:
         replica.stop()
-    _passes_its_tests(model_path, run, tests_within_seconds)
+    _run_project_tests(model_path, run, tests_within_seconds)
 
 
-def _answers_its_example(replica: _Replica, manifest: dict[str, Any]) -> None:
-    status, first = replica.answer("on its example")
+def _check_example(replica: _Replica, manifest: dict[str, Any]) -> None:
+    status, first = replica.predict_example("on its example")
     if status == 404:
         # Whoever asks it first would find out whether it answers at all.
         raise Failed(str(first.get("error")))
@@ -211,33 +211,35 @@ def _answers_its_example(replica: _Replica, manifest: dict[str, Any]) -> None:
     signature = manifest.get("signature")
     signature = signature if isinstance(signature, dict) else {}
     outputs: Any = signature.get("outputs")
-    answer = first["predictions"]
-    if Inputs(signature.get("inputs")).is_single and isinstance(answer, list) and answer:
+    result_for = first["predictions"]
+    if Inputs(signature.get("inputs")).is_single and isinstance(result_for, list) and result_for:
         # It was registered with one record, and its signature is that of one answer.
-        answer = answer[0]
-    given = described(answer)
-    if not fits(answer, outputs):
-        raise Failed("the output does not match the signature", given, _allowed(outputs))
+        result_for = result_for[0]
+    actual = described(result_for)
+    if not fits(result_for, outputs):
+        raise Failed("the output does not match the signature", actual, _allowed(outputs))
     what = "its example" if manifest.get("example") else "a synthetic row (no example was registered)"
-    _tell(f"answers {what} with {given}" + (", which matches its signature" if outputs else ""))
-    same = replica.answer("on the second request with its example")[1].get("predictions") == first["predictions"]
-    _tell(f"the same input gives {'the same output' if same else 'a different output each time'}")
+    _report(f"answers {what} with {actual}" + (", which matches its signature" if outputs else ""))
+    same = (
+        replica.predict_example("on the second request with its example")[1].get("predictions") == first["predictions"]
+    )
+    _report(f"the same input gives {'the same output' if same else 'a different output each time'}")
 
 
-def described(answer: Any) -> str:
+def described(result_for: Any) -> str:
     """An answer's shape and what it holds."""
-    shape, leaf = _shape(answer)
+    shape, leaf = _shape(result_for)
     kinds = {bool: "booleans", int: "integers", float: "numbers", str: "text", dict: "objects"}
     return f"{kinds.get(type(leaf), 'nothing')} of shape {shape}"
 
 
-def _shape(answer: Any) -> tuple[list[int], Any]:
+def _shape(result_for: Any) -> tuple[list[int], Any]:
     """Lengths of lists within lists, and the first thing that is none."""
     shape = []
-    while isinstance(answer, list):
-        shape.append(len(answer))
-        answer = answer[0] if answer else None
-    return shape, answer
+    while isinstance(result_for, list):
+        shape.append(len(result_for))
+        result_for = result_for[0] if result_for else None
+    return shape, result_for
 
 
 def _allowed(outputs: dict[str, Any]) -> str:
@@ -246,19 +248,19 @@ def _allowed(outputs: dict[str, Any]) -> str:
     return f"a {outputs.get('dtype') or outputs.get('kind')}"
 
 
-def fits(answer: Any, outputs: Optional[dict[str, Any]]) -> bool:
+def fits(result_for: Any, outputs: Optional[dict[str, Any]]) -> bool:
     """Whether an answer, which came as JSON, is what the model gave when it was registered."""
     kind = (outputs or {}).get("kind")
     if outputs is None or kind is None:
         return True
     if kind in ("table", "mapping"):
-        names = [one["name"] for one in outputs["columns"]] if kind == "table" else list(outputs["fields"])
-        return isinstance(answer, dict) and set(answer) == set(names)
+        names = [item["name"] for item in outputs["columns"]] if kind == "table" else list(outputs["fields"])
+        return isinstance(result_for, dict) and set(result_for) == set(names)
     if kind == "list":
-        return isinstance(answer, list)
-    shape, leaf = _shape(answer)
+        return isinstance(result_for, list)
+    shape, leaf = _shape(result_for)
     wanted = outputs.get("shape") or []
-    if len(shape) != len(wanted) or any(size not in (-1, given) for size, given in zip(wanted, shape)):
+    if len(shape) != len(wanted) or any(size not in (-1, actual) for size, actual in zip(wanted, shape)):
         return False
     # What is missing or endless has no number in JSON.
     if leaf is None or isinstance(leaf, str) and leaf in ("inf", "-inf"):
@@ -273,7 +275,7 @@ def fits(answer: Any, outputs: Optional[dict[str, Any]]) -> bool:
     return True
 
 
-def _bears_load(replica: _Replica, run: Run, latency_p99_ms: Optional[float]) -> float:
+def _check_load(replica: _Replica, run: Run, latency_p99_ms: Optional[float]) -> float:
     """The median of its latency."""
     before = replica.child.memory_mib()
     leaks = []
@@ -284,62 +286,62 @@ def _bears_load(replica: _Replica, run: Run, latency_p99_ms: Optional[float]) ->
         if leak <= LEAK_KIB_PER_REQUEST:
             break
     ordered = sorted(latencies)
-    middle, slowest = (ordered[int(share * (len(ordered) - 1) + 0.5)] for share in (0.5, 0.99))
-    run.log_metrics({"latency_p50_ms": middle, "latency_p99_ms": slowest})
-    _tell(
-        f"{len(latencies)} sequential requests: p50 {middle:.1f} ms, p99 {slowest:.1f} ms; {_mib(before)} before, "
+    median, slowest = (ordered[int(share * (len(ordered) - 1) + 0.5)] for share in (0.5, 0.99))
+    run.log_metrics({"latency_p50_ms": median, "latency_p99_ms": slowest})
+    _report(
+        f"{len(latencies)} sequential requests: p50 {median:.1f} ms, p99 {slowest:.1f} ms; {_mib(before)} before, "
         f"{_mib(replica.child.memory_mib())} after"
     )
     if min(leaks) > LEAK_KIB_PER_REQUEST:
         raise Failed("memory grows with each request", f"{min(leaks):.0f} KiB", f"{LEAK_KIB_PER_REQUEST} KiB")
     if latency_p99_ms is not None and slowest > latency_p99_ms:
         raise Failed("the p99 latency is too high", f"{slowest:.1f} ms", f"{latency_p99_ms:g} ms")
-    return middle
+    return median
 
 
-def _bears_a_crowd(replica: _Replica, middle_ms: float) -> None:
+def _check_concurrency(replica: _Replica, median_ms: float) -> None:
     """Asks for many answers at once. The model may compute them side by side, which takes more memory than one does."""
-    many = min(CROWD, int(CROWD_SECONDS * 1000 / max(middle_ms, 0.001)))
-    if many < 2:
+    count = min(BURST_REQUESTS, int(BURST_SECONDS * 1000 / max(median_ms, 0.001)))
+    if count < 2:
         return
-    with ThreadPoolExecutor(many) as callers:
-        answers = list(callers.map(lambda _: replica.ask_apart(), range(many)))
-    refused = next((answer for status, answer in answers if status != 200), None)
-    if refused is not None:
-        raise Failed(f"one of {many} concurrent requests failed: {refused.get('error')}")
-    _tell(f"{many} concurrent requests: peak memory {_mib(replica.child.most_memory_mib())}")
+    with ThreadPoolExecutor(count) as callers:
+        answers = list(callers.map(lambda _: replica.request_on_new_connection(), range(count)))
+    rejected = next((result_for for status, result_for in answers if status != 200), None)
+    if rejected is not None:
+        raise Failed(f"one of {count} concurrent requests failed: {rejected.get('error')}")
+    _report(f"{count} concurrent requests: peak memory {_mib(replica.child.peak_memory_mib())}")
 
 
 def _load(replica: _Replica) -> tuple[list[float], float]:
     """Milliseconds of each request, and the KiB by which memory grew with each one; 0: not all the time."""
     latencies: list[float] = []
     readings = [replica.child.memory_mib()]
-    asked = []
-    began = time.monotonic()
+    requested = []
+    started = time.monotonic()
     for part in range(1, LOAD_PARTS + 1):
-        ends = began + LOAD_SECONDS * part / LOAD_PARTS
+        ends = started + LOAD_SECONDS * part / LOAD_PARTS
         while len(latencies) < LOAD_REQUESTS * part // LOAD_PARTS:
             sent = time.perf_counter()
-            status, answer = replica.answer("under load")
+            status, result_for = replica.predict_example("under load")
             latencies.append((time.perf_counter() - sent) * 1000)
             if status != 200:
-                raise Failed(f"request {len(latencies)} under load: {answer.get('error')}")
+                raise Failed(f"request {len(latencies)} under load: {result_for.get('error')}")
             if time.monotonic() > ends:
                 break
         readings.append(replica.child.memory_mib())
-        asked.append(len(latencies))
+        requested.append(len(latencies))
     memory = [reading for reading in readings if reading is not None]
     is_steady = len(memory) == len(readings) and all(now > then for then, now in zip(memory, memory[1:]))
     # The first part also warms up.
     grown = memory[-1] - memory[1] if is_steady else 0.0
-    return latencies, grown * 1024 / (asked[-1] - asked[0]) if grown > LEAK_MIB else 0.0
+    return latencies, grown * 1024 / (requested[-1] - requested[0]) if grown > LEAK_MIB else 0.0
 
 
-def _passes_its_tests(model_path: str, run: Run, within_seconds: float) -> None:
+def _run_project_tests(model_path: str, run: Run, within_seconds: float) -> None:
     root = os.path.dirname(os.path.abspath(model_path))
     if not os.path.isdir(os.path.join(root, "tests")):
         run.log_metrics({"tests_passed": 0, "tests_total": 0})
-        _tell("no tests: there is no tests folder next to the model")
+        _report("no tests: there is no tests folder next to the model")
         return
     folder = tempfile.mkdtemp()
     report = os.path.join(folder, "report.xml")
@@ -355,13 +357,13 @@ def _passes_its_tests(model_path: str, run: Run, within_seconds: float) -> None:
             child.process.wait(within_seconds)
         end = child.end()
         if end is None:
-            child.show_where_it_hangs()
+            child.dump_stacks()
         passed, total, skipped = _counts(report, child.tail())
     finally:
         child.stop()
         shutil.rmtree(folder, ignore_errors=True)
     run.log_metrics({"tests_passed": passed, "tests_total": total})
-    _tell(f"{passed} of {total} tests passed" + (f", {skipped} skipped" if skipped else ""))
+    _report(f"{passed} of {total} tests passed" + (f", {skipped} skipped" if skipped else ""))
     if end is None:
         raise Failed("the tests timed out", f"more than {within_seconds:g} s", f"{within_seconds:g} s")
     if passed < total:
@@ -371,14 +373,14 @@ def _passes_its_tests(model_path: str, run: Run, within_seconds: float) -> None:
         raise Failed(f"the test process {end}")
 
 
-def _counts(report: str, said: str) -> tuple[int, int, int]:
+def _counts(report: str, output: str) -> tuple[int, int, int]:
     """Tests that passed, all that ran, and those that were skipped; of pytest by its report, else of unittest."""
     if os.path.exists(report):
         with open(report, encoding="utf-8", errors="replace") as file:
             counts = dict(re.findall(r'\b(tests|failures|errors|skipped)="(\d+)"', file.read(4096)))
     else:
-        counts = dict(re.findall(r"\b(failures|errors|skipped)=(\d+)", said.rpartition("\nRan ")[2]))
-        counts["tests"] = (re.findall(r"^Ran (\d+) tests? in ", said, re.MULTILINE) or ["0"])[-1]
+        counts = dict(re.findall(r"\b(failures|errors|skipped)=(\d+)", output.rpartition("\nRan ")[2]))
+        counts["tests"] = (re.findall(r"^Ran (\d+) tests? in ", output, re.MULTILINE) or ["0"])[-1]
     skipped = int(counts.get("skipped", 0))
     total = int(counts.get("tests", 0)) - skipped
     return max(0, total - int(counts.get("failures", 0)) - int(counts.get("errors", 0))), total, skipped
@@ -397,32 +399,32 @@ def main(arguments: Optional[list[str]] = None) -> int:
     parser.add_argument(
         "--ready-within",
         metavar="SECONDS",
-        type=above_nought,
+        type=positive_number,
         help="timeout for loading the model (default: the registered value, or 600)",
     )
     parser.add_argument(
         "--tests-within",
         metavar="SECONDS",
-        type=above_nought,
+        type=positive_number,
         default=600.0,
         help="timeout for the project's tests (default: %(default)g)",
     )
     parser.add_argument(
-        "--latency-p99-ms", metavar="MS", type=above_nought, help="maximum p99 latency (default: no limit)"
+        "--latency-p99-ms", metavar="MS", type=positive_number, help="maximum p99 latency (default: no limit)"
     )
     parser.add_argument(
-        "--memory-mib", metavar="MIB", type=above_nought, help="maximum memory of one replica (default: no limit)"
+        "--memory-mib", metavar="MIB", type=positive_number, help="maximum memory of one replica (default: no limit)"
     )
-    given = parser.parse_args(arguments)
+    args = parser.parse_args(arguments)
     run = training_run()
     try:
-        check(given.model_path, run, given.ready_within, given.tests_within, given.latency_p99_ms, given.memory_mib)
+        check(args.model_path, run, args.ready_within, args.tests_within, args.latency_p99_ms, args.memory_mib)
     except (Failed, PlatformError) as error:
         run.close("failed", str(error))
-        _tell(f"failed: {error}")
+        _report(f"failed: {error}")
         return 1
     run.close()
-    _tell("passed")
+    _report("passed")
     return 0
 
 

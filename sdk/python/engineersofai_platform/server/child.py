@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 RELAYED_BYTES = 64 * 1024
 TAIL_BYTES = 16 * 1024
 # How long output may come after the end: something that it has started may hold the pipe open for ever.
-LAST_WORDS_SECONDS = 2.0
+DRAIN_SECONDS = 2.0
 
 
 class Child:
@@ -69,14 +69,14 @@ class Child:
     def tail(self) -> str:
         """The end of what it printed."""
         if self.process.poll() is not None:
-            self._reader.join(LAST_WORDS_SECONDS)
+            self._reader.join(DRAIN_SECONDS)
         return self._tail.decode("utf-8", "replace")
 
     def reason(self) -> Optional[str]:
         """What `platform-server` said that it ends for."""
         # Not anchored to the start of a line: the model's own output may end without a newline.
-        said = re.findall(r"platform: error: (.*)$", self.tail(), re.MULTILINE)
-        return said[-1] if said else None
+        output = re.findall(r"platform: error: (.*)$", self.tail(), re.MULTILINE)
+        return output[-1] if output else None
 
     def end(self) -> Optional[str]:
         """How it ended, None while it lives."""
@@ -92,42 +92,42 @@ class Child:
 
     def memory_mib(self) -> Optional[float]:
         """Memory of it and all that it has started, where the system says."""
-        readings = [_memory_kib(process) for process in _family(self.process.pid)]
+        readings = [_memory_kib(process) for process in _process_tree(self.process.pid)]
         return sum(readings) / 1024 if any(readings) else None
 
-    def forget_most_memory(self) -> None:
+    def reset_peak_memory(self) -> None:
         """Counts `most_memory_mib` from here on. Files of weights are in memory twice while they are loaded, and the
         system takes that back whenever it wants."""
-        for process in _family(self.process.pid):
+        for process in _process_tree(self.process.pid):
             with contextlib.suppress(OSError), open(f"/proc/{process}/clear_refs", "w", encoding="ascii") as file:
                 # Resets the largest size alone: proc_pid_clear_refs(5).
                 file.write("5")
 
-    def most_memory_mib(self) -> Optional[float]:
+    def peak_memory_mib(self) -> Optional[float]:
         """The most that it and all that it has started had at once."""
         memory = self.memory_mib()
-        given_back = sum(_given_back_kib(process) for process in _family(self.process.pid))
-        return None if memory is None else memory + given_back / 1024
+        freed = sum(_freed_kib(process) for process in _process_tree(self.process.pid))
+        return None if memory is None else memory + freed / 1024
 
-    def show_where_it_hangs(self) -> None:
+    def dump_stacks(self) -> None:
         """Has each of its threads print where it is, which ends it."""
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             self.process.send_signal(signal.SIGABRT)
-            self.process.wait(LAST_WORDS_SECONDS)
-            self._reader.join(LAST_WORDS_SECONDS)
+            self.process.wait(DRAIN_SECONDS)
+            self._reader.join(DRAIN_SECONDS)
 
     def stop(self) -> None:
         """Ends it and all that it has started."""
-        for process in reversed(_family(self.process.pid)):
+        for process in reversed(_process_tree(self.process.pid)):
             if process != self.process.pid:
                 with contextlib.suppress(OSError):
                     os.kill(process, signal.SIGKILL)
         self.process.kill()
         self.process.wait()
-        self._reader.join(LAST_WORDS_SECONDS)
+        self._reader.join(DRAIN_SECONDS)
 
 
-def _family(first: int) -> list[int]:
+def _process_tree(first: int) -> list[int]:
     """The process and its descendants, parents before children."""
     children: dict[int, list[int]] = {}
     try:
@@ -139,10 +139,10 @@ def _family(first: int) -> list[int]:
             # The name, in brackets, may hold anything; state and parent follow it.
             parent = int(file.read().rpartition(b")")[2].split()[1])
             children.setdefault(parent, []).append(process)
-    family = [first]
-    for process in family:
-        family += children.get(process, [])
-    return family
+    tree = [first]
+    for process in tree:
+        tree += children.get(process, [])
+    return tree
 
 
 def _memory_kib(process: int) -> int:
@@ -154,7 +154,7 @@ def _memory_kib(process: int) -> int:
     return 0
 
 
-def _given_back_kib(process: int) -> int:
+def _freed_kib(process: int) -> int:
     """By how much it once had more in memory than it has."""
     with contextlib.suppress(OSError), open(f"/proc/{process}/status", encoding="ascii", errors="replace") as file:
         sizes = dict(re.findall(r"^(VmHWM|VmRSS):\s+(\d+) kB$", file.read(), re.MULTILINE))

@@ -10,7 +10,7 @@ import stat
 import sys
 import threading
 
-from .._errors import PlatformError, reason, say
+from .._errors import PlatformError, notify, reason
 from .._version import __version__
 
 TYPE_CHECKING = False
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 # What the address of a socket holds on Linux, less the zero at its end; elsewhere it is less.
-LONGEST_SOCKET_PATH_BYTES = 107
+MAX_SOCKET_PATH_BYTES = 107
 # How long a gateway may take to hear that a replica leaves.
 PLATFORM_DRAIN_SECONDS = 5.0
 
@@ -30,7 +30,7 @@ def _count(text: str) -> int:
     return int(text)
 
 
-def above_nought(text: str) -> float:
+def positive_number(text: str) -> float:
     """A number of seconds or the like, from the command line."""
     try:
         number = float(text)
@@ -47,9 +47,9 @@ def listen(path: str) -> socket.socket:
     It stays behind at the end: removed then, it could be a successor's.
     """
     size = len(os.fsencode(path))
-    if size > LONGEST_SOCKET_PATH_BYTES:
+    if size > MAX_SOCKET_PATH_BYTES:
         raise PlatformError(
-            f"--socket {path} has {size} bytes; expected at most {LONGEST_SOCKET_PATH_BYTES}: choose a shorter folder"
+            f"--socket {path} has {size} bytes; expected at most {MAX_SOCKET_PATH_BYTES}: choose a shorter folder"
         )
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -113,7 +113,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     parser.add_argument(
         "--ready-within",
         metavar="SECONDS",
-        type=above_nought,
+        type=positive_number,
         help="exit with an error if loading takes longer (default: the registered value, or 600)",
     )
     parser.add_argument(
@@ -129,7 +129,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         default=60.0,
         help="interval between drift checks; 0 disables them (default: %(default)g)",
     )
-    given = parser.parse_args(arguments)
+    args = parser.parse_args(arguments)
     # Threads of a model's libraries that wait for each other by spinning take the processor from those that
     # they wait for, wherever a replica has fewer cores than it sees. Read when the libraries are loaded.
     os.environ.setdefault("OMP_WAIT_POLICY", "passive")
@@ -137,38 +137,40 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         import uvicorn
 
         from .api.application import application
-        from .api.service import Serving
+        from .api.service import Service
     except ImportError as error:
-        say(f"error: platform-server needs {error.name}; install it with: pip install 'engineersofai-platform[server]'")
+        notify(
+            f"error: platform-server needs {error.name}; install it with: pip install 'engineersofai-platform[server]'"
+        )
         sys.exit(1)
 
     try:
-        listener = listen(given.socket) if given.socket else None
+        listener = listen(args.socket) if args.socket else None
     except PlatformError as error:
-        say(f"error: {error}")
+        notify(f"error: {error}")
         sys.exit(1)
-    address = f"unix:{given.socket}" if given.socket else f"http://{given.host}:{given.port}"
-    serving = Serving(given.concurrency, given.largest_body_mib << 20, given.drift_seconds)
+    address = f"unix:{args.socket}" if args.socket else f"http://{args.host}:{args.port}"
+    serving = Service(args.concurrency, args.largest_body_mib << 20, args.drift_seconds)
 
     class Server(uvicorn.Server):
         """Drains before it closes the door; a second signal closes it at once."""
 
         def handle_exit(self, sig: int, frame: object) -> None:
-            if serving.drains or given.drain_seconds <= 0:
-                self.force_exit = serving.drains
-                serving.drains = True
+            if serving.is_draining or args.drain_seconds <= 0:
+                self.force_exit = serving.is_draining
+                serving.is_draining = True
                 self.should_exit = True
                 return
-            serving.drains = True
-            timer = threading.Timer(given.drain_seconds, lambda: setattr(self, "should_exit", True))
+            serving.is_draining = True
+            timer = threading.Timer(args.drain_seconds, lambda: setattr(self, "should_exit", True))
             timer.daemon = True
             timer.start()
 
     server = Server(
         uvicorn.Config(
             application(serving),
-            host=given.host,
-            port=given.port,
+            host=args.host,
+            port=args.port,
             log_level="warning",
             access_log=False,
             timeout_graceful_shutdown=30,
@@ -185,16 +187,16 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         from .loading import manifest_of, ready_within_seconds
 
         try:
-            seconds = given.ready_within or ready_within_seconds(manifest_of(given.model_path))
+            seconds = args.ready_within or ready_within_seconds(manifest_of(args.model_path))
             deadline = threading.Timer(seconds, give_up, [seconds])
             deadline.daemon = True
             deadline.start()
             # Native code that holds the interpreter lets no timer run.
             faulthandler.dump_traceback_later(seconds + 5, exit=True)
-            serving.serve(load_model(given.model_path))
+            serving.serve(load_model(args.model_path))
             deadline.cancel()
             faulthandler.cancel_dump_traceback_later()
-            say(f"{serving.title()} is ready on {address}")
+            notify(f"{serving.title()} is ready on {address}")
         except PlatformError as error:
             serving.failure = str(error)
         except BaseException as error:  # whatever a model's own code raises, sys.exit too
@@ -206,7 +208,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     threading.Thread(target=load, name="load", daemon=True).start()
     server.run(None if listener is None else [listener])
     if serving.failure is not None:
-        say("error: " + serving.failure)
+        notify("error: " + serving.failure)
     if serving.watch is not None:
         serving.watch.close()
     serving.recording.close()

@@ -17,10 +17,10 @@ from importlib.machinery import ModuleSpec
 from .._errors import PlatformError, reason
 from .._models.bundling import bound
 from .._models.saving import EXAMPLE, MANIFEST
-from .answering import Answering
+from .answering import Predictor
 from .backends.loaders import LOADERS
 from .model import Model
-from .schema.inputs import Refused, rows_of
+from .schema.inputs import InvalidRequest, rows_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -50,26 +50,26 @@ def manifest_of(folder: str) -> dict[str, Any]:
     if not isinstance(sources, list) or not all(isinstance(source, dict) for source in sources):
         raise PlatformError(f"{path} is not a valid manifest: its sources must be a list of objects")
     for what in ("path", "example", "module", "reference"):
-        _refuse_outside(folder, what, manifest.get(what))
+        _require_inside(folder, what, manifest.get(what))
     for source in sources:
-        _refuse_outside(folder, "sources", source.get("path"))
+        _require_inside(folder, "sources", source.get("path"))
     # A folder of weights may hold a link that nothing names.
     for root, folders, files in os.walk(folder):
         for name in folders + files:
             if os.path.islink(os.path.join(root, name)):
-                _refuse_outside(folder, "a link", os.path.relpath(os.path.join(root, name), folder))
+                _require_inside(folder, "a link", os.path.relpath(os.path.join(root, name), folder))
     return manifest
 
 
 def ready_within_seconds(manifest: dict[str, Any]) -> float:
     """How long this model may take until it is ready."""
-    said = manifest.get("ready_within_seconds")
-    if isinstance(said, (int, float)) and 0 < said < float("inf"):
-        return float(said)
+    output = manifest.get("ready_within_seconds")
+    if isinstance(output, (int, float)) and 0 < output < float("inf"):
+        return float(output)
     return READY_WITHIN_SECONDS
 
 
-def _refuse_outside(folder: str, what: str, path: object) -> None:
+def _require_inside(folder: str, what: str, path: object) -> None:
     """Where a path leads is asked of the file system, links and all: its text says too little."""
     if path is None:
         return
@@ -93,8 +93,8 @@ def load(folder: str) -> Model:
 
 def model_of(manifest: dict[str, Any], folder: str) -> Model:
     """The model with its signature, for a server and for `load_model`. Its code must be importable."""
-    example, reference = (_beside(manifest, folder, what) for what in ("example", "reference"))
-    return Model(manifest, answering_of(manifest, folder), example, reference)
+    example, reference = (_read_sidecar(manifest, folder, what) for what in ("example", "reference"))
+    return Model(manifest, load_predictor(manifest, folder), example, reference)
 
 
 def form_of(manifest: dict[str, Any]) -> str:
@@ -103,7 +103,7 @@ def form_of(manifest: dict[str, Any]) -> str:
     return _form_of_files(manifest) if form == "files" else form
 
 
-def answering_of(manifest: dict[str, Any], folder: str) -> Answering:
+def load_predictor(manifest: dict[str, Any], folder: str) -> Predictor:
     """What answers, made from the files that the manifest names; the code that they need is known already."""
     form = form_of(manifest)
     loader = LOADERS.get(form)
@@ -127,11 +127,11 @@ def answering_of(manifest: dict[str, Any], folder: str) -> Answering:
         here = f"{sys.version_info.major}.{sys.version_info.minor}."
         saved = str(manifest.get("python") or here)
         hint = "" if saved.startswith(here) else f"; it was saved by Python {saved}, and this is {here[:-1]}"
-        told = f"{type(error).__name__}: {error}".rstrip(": ")
-        raise PlatformError(f"the model cannot be loaded: {told}{hint}") from error
+        message = f"{type(error).__name__}: {error}".rstrip(": ")
+        raise PlatformError(f"the model cannot be loaded: {message}{hint}") from error
 
 
-def _beside(manifest: dict[str, Any], folder: str, what: str) -> Any:
+def _read_sidecar(manifest: dict[str, Any], folder: str, what: str) -> Any:
     """What a file beside the model holds; None: it was registered without."""
     if not manifest.get(what):
         # Whoever imports a model has no other place for its example.
@@ -151,7 +151,7 @@ def _imported_example(path: str) -> Any:
         with open(path, encoding="utf-8-sig") as file:
             found = json.load(file)
         return rows_of(found)
-    except (OSError, ValueError, RecursionError, Refused):
+    except (OSError, ValueError, RecursionError, InvalidRequest):
         return None
 
 
@@ -190,13 +190,13 @@ def _define_sources(manifest: dict[str, Any], folder: str) -> None:
     if files:
         # Before all else, as the folder of a script is: the one that the model lies in may have the name of a
         # module, and would be taken for it.
-        sys.meta_path.insert(0, Sources(files))
+        sys.meta_path.insert(0, SourceFinder(files))
     for source in manifest.get("sources") or []:
         if source["module"] == "__main__":
             define_script(os.path.join(folder, source["path"]), source.get("names"), sys.modules["__main__"].__dict__)
 
 
-class Sources(importlib.abc.MetaPathFinder):
+class SourceFinder(importlib.abc.MetaPathFinder):
     """Finds the modules that came with a model, by the names that they had in training."""
 
     def __init__(self, files: dict[str, str]) -> None:

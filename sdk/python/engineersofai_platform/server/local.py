@@ -13,11 +13,11 @@ import threading
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from .._errors import PlatformError, say
+from .._errors import PlatformError, notify
 from .._models.signatures import describe, is_table, plain
 from .model import PREDICTIONS, PROBABILITIES, Model
 from .schema import columns
-from .schema.inputs import ROWS, Inputs, Refused, require_unique, rows_of
+from .schema.inputs import ROWS, Inputs, InvalidRequest, require_unique, rows_of
 
 _REQUEST_KEYS = {*ROWS, "columns", "data", "index", "dataframe_split", "params"}
 
@@ -42,7 +42,7 @@ class LocalModel:
 
     def predict_proba(self, given: Any) -> Any:
         """The probability of each class."""
-        if self._model.answering.probabilities is None:
+        if self._model.predictor.probabilities is None:
             raise PlatformError(f"{self._name} gives no probabilities; call predict")
         return self._checked(given, PROBABILITIES)
 
@@ -53,98 +53,104 @@ class LocalModel:
                 self._needs_probe = False
         try:
             return self._call(list(given) if isinstance(given, Iterator) else given, output)
-        except Refused as error:
+        except InvalidRequest as error:
             raise InvalidInput(f"{self._name}: {error}") from error.__cause__
 
     def _call(self, given: Any, output: str) -> Any:
-        model, taken = self._model, self._model.taken
-        is_one_row = _is_one_row(given, taken)
+        model, input_schema = self._model, self._model.input_schema
+        is_one_row = _is_one_row(given, input_schema)
         given = [given] if is_one_row else given
-        if is_table(given) and taken.kind == "tensor":
+        if is_table(given) and input_schema.kind == "tensor":
             given = self._in_training_order(given)
         try:
-            inputs = _convert(given, taken)
-        except Refused:
+            inputs = _convert(given, input_schema)
+        except InvalidRequest:
             is_tokenized = model.framework == "transformers" and isinstance(given, Mapping) and "input_ids" in given
-            if self._has_signature and not is_tokenized or taken.kind == "table":
+            if self._has_signature and not is_tokenized or input_schema.kind == "table":
                 raise
             # A probe finds one input that works. A network may take others, such as larger images or token ids.
             inputs = given
         result = model.call(inputs, (output,))[output]
         for warning in model.warnings(inputs):
-            say(f"{self._name}: {warning}", once=("truncated", self._name))
+            notify(f"{self._name}: {warning}", once=("truncated", self._name))
         return result[0] if is_one_row else result
 
     def _in_training_order(self, table: Any) -> Any:
         """The array of a table, for a signature without column names. The estimator may still know them."""
-        model = self._model.answering.model
+        model = self._model.predictor.model
         names = plain(getattr(model, "feature_names_in_", None))
         if names and not set(names).isdisjoint(table.columns):
             known = [columns.Column({"name": name, "dtype": "object"}) for name in names]
             table = table[_labels(table, known)]
         elif len(table.columns) > 1:
-            say(f"{self._name} has no column names, so columns are used by position", once=("position", self._name))
+            notify(f"{self._name} has no column names, so columns are used by position", once=("position", self._name))
         array = table.to_numpy()
-        return array[:, 0] if self._model.taken.described["shape"] == [-1] and array.shape[1] == 1 else array
+        return array[:, 0] if self._model.input_schema.described["shape"] == [-1] and array.shape[1] == 1 else array
 
 
-def _is_one_row(given: Any, taken: Inputs) -> bool:
+def _is_one_row(given: Any, input_schema: Inputs) -> bool:
     """Whether the caller passed one text or record, and expects one prediction."""
-    if not taken.is_single:
-        return isinstance(given, str) and taken.kind is not None
-    if isinstance(given, list) or is_table(given) or _is_request(given, taken):
+    if not input_schema.is_single:
+        return isinstance(given, str) and input_schema.kind is not None
+    if isinstance(given, list) or is_table(given) or _is_request(given, input_schema):
         return False
-    return taken.kind == "mapping" or not getattr(given, "shape", None)
+    return input_schema.kind == "mapping" or not getattr(given, "shape", None)
 
 
-def _is_request(given: Any, taken: Inputs) -> bool:
+def _is_request(given: Any, input_schema: Inputs) -> bool:
     """Whether this is a request body such as `{"rows": [...]}`, and not a record with a field of that name."""
     if not isinstance(given, Mapping):
         return False
-    record = taken.described.get("items") or taken.described
-    names = {*record.get("fields", ()), *(column.name for column in taken.columns)}
+    record = input_schema.described.get("items") or input_schema.described
+    names = {*record.get("fields", ()), *(column.name for column in input_schema.columns)}
     return set(given) <= _REQUEST_KEYS - names
 
 
-def _convert(given: Any, taken: Inputs) -> Any:
+def _convert(given: Any, input_schema: Inputs) -> Any:
     """What the model is called with."""
-    if taken.kind is None:
+    if input_schema.kind is None:
         return given
-    if taken.kind == "table" and type(given).__name__ == "ndarray" and given.shape[1:] == (len(taken.columns),):
+    if (
+        input_schema.kind == "table"
+        and type(given).__name__ == "ndarray"
+        and given.shape[1:] == (len(input_schema.columns),)
+    ):
         with contextlib.suppress(ImportError):
-            given = importlib.import_module("pandas").DataFrame(given, columns=[one.name for one in taken.columns])
-    if taken.kind == "table" and is_table(given):
-        return _table(given, taken)
-    if taken.kind == "tensor" and not taken.is_single and hasattr(given, "dtype"):
-        return _tensor(given, taken)
-    if taken.fields and isinstance(given, Mapping) and not _is_request(given, taken):
-        values = columns.by_name({str(name): one for name, one in given.items()}, taken.columns, "the input")
-        if all(hasattr(one, "dtype") for one in values):
-            return {name: _convert(one, field) for (name, field), one in zip(taken.fields.items(), values)}
+            given = importlib.import_module("pandas").DataFrame(
+                given, columns=[item.name for item in input_schema.columns]
+            )
+    if input_schema.kind == "table" and is_table(given):
+        return _table(given, input_schema)
+    if input_schema.kind == "tensor" and not input_schema.is_single and hasattr(given, "dtype"):
+        return _tensor(given, input_schema)
+    if input_schema.fields and isinstance(given, Mapping) and not _is_request(given, input_schema):
+        values = columns.by_name({str(name): item for name, item in given.items()}, input_schema.columns, "the input")
+        if all(hasattr(item, "dtype") for item in values):
+            return {name: _convert(item, field) for (name, field), item in zip(input_schema.fields.items(), values)}
     if is_table(given):
         rows = [list(row) for row in zip(*(plain(given[name].to_list()) for name in given.columns))]
-        is_unnamed = (taken.described.get("items") or {}).get("kind") == "list"
+        is_unnamed = (input_schema.described.get("items") or {}).get("kind") == "list"
         given = rows if is_unnamed else {"columns": list(given.columns), "data": rows}
-    elif isinstance(given, Mapping) and not _is_request(given, taken):
+    elif isinstance(given, Mapping) and not _is_request(given, input_schema):
         given = {"inputs": given}
-    elif isinstance(given, (list, tuple)) and (taken.kind == "list" or taken.is_single):
+    elif isinstance(given, (list, tuple)) and (input_schema.kind == "list" or input_schema.is_single):
         try:
             # The model may take objects that JSON lacks, such as images.
-            return taken.build([taken.read(list(given))])
-        except Refused:
+            return input_schema.build([input_schema.read(list(given))])
+        except InvalidRequest:
             pass
-    return taken.build([taken.read(rows_of(plain(given), taken))])
+    return input_schema.build([input_schema.read(rows_of(plain(given), input_schema))])
 
 
-def _tensor(given: Any, taken: Inputs) -> Any:
+def _tensor(given: Any, input_schema: Inputs) -> Any:
     if hasattr(given, "toarray"):
         # A sparse matrix may not fit in memory as a dense one, so only its first row is checked.
-        dtype = taken.read(given.tocsr()[:1].toarray()).dtype
+        dtype = input_schema.read(given.tocsr()[:1].toarray()).dtype
         return given.astype(dtype, copy=False) if dtype.kind == "f" else given
-    if describe(given) == taken.described:
+    if describe(given) == input_schema.described:
         return given
     is_numeric = hasattr(given, "flat") and given.dtype.kind in "iufb"
-    return taken.read(given if is_numeric else plain(given))
+    return input_schema.read(given if is_numeric else plain(given))
 
 
 def _labels(table: Any, wanted: list[columns.Column]) -> list[Any]:
@@ -158,19 +164,19 @@ def _labels(table: Any, wanted: list[columns.Column]) -> list[Any]:
     unused = [name for name in labels if names.isdisjoint((name, re.sub(r"\s", "_", name)))]
     found = columns.by_name({name: label for name, label in labels.items() if name not in unused}, wanted, "the table")
     if unused:
-        say(f"ignoring columns that are not in the model's signature: {', '.join(unused)}", once=("unused", *unused))
+        notify(f"ignoring columns that are not in the model's signature: {', '.join(unused)}", once=("unused", *unused))
     return found
 
 
-def _table(given: Any, taken: Inputs) -> Any:
-    labels = _labels(given, taken.columns)
+def _table(given: Any, input_schema: Inputs) -> Any:
+    labels = _labels(given, input_schema.columns)
     is_pandas = hasattr(given, "iloc")
-    if not is_pandas and None not in labels and describe(given[labels]) == taken.described:
+    if not is_pandas and None not in labels and describe(given[labels]) == input_schema.described:
         return given[labels]
     import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     converted = {}
-    for label, column in zip(labels, taken.columns):
+    for label, column in zip(labels, input_schema.columns):
         if is_pandas and label is not None and _has_type(given[label], column):
             converted[column.label] = given[label].array
             continue

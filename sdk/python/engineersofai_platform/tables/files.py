@@ -119,32 +119,32 @@ def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool
         names, header = [str(at + 1) for at in range(len(header))], []
         rows = _rows(text, separator, source, True)
     notes = [f"skipped the lines above the header in line {header_line}"] if titles else []
-    places = [at for at, name in enumerate(names) if name and not re.fullmatch(r"Unnamed: \d+", name)]
-    if len(places) < len(names):
-        notes.append(f"skipped columns without a name: {len(names) - len(places)}")
-    for name, count in Counter(names[at] for at in places).items():
+    indices = [at for at, name in enumerate(names) if name and not re.fullmatch(r"Unnamed: \d+", name)]
+    if len(indices) < len(names):
+        notes.append(f"skipped columns without a name: {len(names) - len(indices)}")
+    for name, count in Counter(names[at] for at in indices).items():
         if count > 1:
             raise TableError(f"the header of {source} has {name!r} {count} times; give each column its own name")
-    columns: list[list[str]] = [[] for _ in places]
+    columns: list[list[str]] = [[] for _ in indices]
     lines = []
     # Equal cells share one string, which saves most of the memory.
     shared: dict[str, str] = {}
     repeated = 0
-    for line, row in rows if places else ():
+    for line, row in rows if indices else ():
         if row == header and len(header) > 1:
             repeated += 1
             continue
-        if len(row) <= places[-1] or any(map(str.strip, row[len(names) :])):
+        if len(row) <= indices[-1] or any(map(str.strip, row[len(names) :])):
             raise TableError(
                 f"line {line} of {source} has {len(row)} cells, and the header has {len(names)}; "
                 f"complete or remove the line, and quote cells that contain {separator!r}"
             )
         lines.append(line)
-        for column, at in zip(columns, places):
+        for column, at in zip(columns, indices):
             column.append(shared.setdefault(row[at], row[at]))
     if not lines:
         raise TableError(f"{source} has no rows; give a CSV file with a header and data")
     if repeated:
         notes.append(f"skipped repetitions of the header: {repeated}")
-    by_name = {names[at]: column for at, column in zip(places, columns)}
+    by_name = {names[at]: column for at, column in zip(indices, columns)}
     return Sheet(source, separator if len(names) > 1 else ",", by_name, lines, notes)

@@ -127,7 +127,7 @@ def settle(sheet: Sheet, formats: dict[str, Format], is_request: bool = False) -
     evidence = {
         name: _Evidence(sheet.columns[name], known) for name, known in formats.items() if known.kind in STYLES.values()
     }
-    in_file = {style for one in evidence.values() for style in one.styles if style != UNIX_TIME}
+    in_file = {style for item in evidence.values() for style in item.styles if style != UNIX_TIME}
     settled = dict(formats)
     for name, shown in evidence.items():
         known = formats[name]

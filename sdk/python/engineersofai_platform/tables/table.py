@@ -132,8 +132,8 @@ def _decision(column: list[str], values: list[Any], known: Format) -> str:
     parts = [str(known)]
     if known.kind == "text":
         parts.append(f"{len(present)} distinct")
-        if kept := [repr(text) for text in present if text.lower() in PLACEHOLDERS]:
-            parts.append(f"kept {', '.join(kept)} as text (see missing_values)")
+        if retained := [repr(text) for text in present if text.lower() in PLACEHOLDERS]:
+            parts.append(f"kept {', '.join(retained)} as text (see missing_values)")
     elif present and known.kind != "boolean":
         parts.append(f"{min(present.values())} to {max(present.values())}")
         for text, value in present.items():

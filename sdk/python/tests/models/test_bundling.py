@@ -11,7 +11,7 @@ import types
 
 import pytest
 from conftest import PACKAGE
-from serving import laid_out
+from serving import assemble_model_folder
 
 from engineersofai_platform._models import bundling
 from engineersofai_platform._models import requirements as _requirements
@@ -80,7 +80,7 @@ def test_a_model_of_several_files_is_loaded_where_none_of_them_is(tmp_path):
         "helpers": None,
     }
     assert requirements == []
-    laid_out(tmp_path, files)
+    assemble_model_folder(tmp_path, files)
     load = "from engineersofai_platform.server import loading\nprint(loading.load('model').predict([1, 2]))"
     assert ended(tmp_path, "-c", load) == "[30, 50]\n"
 
@@ -184,6 +184,6 @@ def test_all_that_a_model_is_made_of_is_seen(tmp_path):
     (tmp_path / "whole.py").write_text(
         "import json, parts\nfrom engineersofai_platform._models import bundling\nclass Whole: pass\n"
         "whole = Whole()\nwhole.parts = {'a': [parts.Part()], 'b': (parts.double, Whole)}\n"
-        "code = bundling.code_of(whole, looks_inside=True)\nprint(sorted(code.files), sorted(code.script_names))\n"
+        "code = bundling.code_of(whole, traverse=True)\nprint(sorted(code.files), sorted(code.script_names))\n"
     )
     assert ended(tmp_path, "whole.py") == "['__main__', 'parts'] ['Whole']\n"

@@ -55,7 +55,7 @@ def test_a_model_registered_just_now_is_deployed_by_the_version_that_it_got(scri
 
 
 @pytest.mark.parametrize(
-    ("releases", "said"),
+    ("releases", "output"),
     [
         ([release("failed", settled=True, detail="accuracy 0.6 < 0.75")], "churn/v3 failed: accuracy 0.6 < 0.75"),
         ([release("awaiting-approval", settled=True)], "`platform approvals approve churn/v3`"),
@@ -68,10 +68,10 @@ def test_a_model_registered_just_now_is_deployed_by_the_version_that_it_got(scri
         ),
     ],
 )
-def test_what_is_not_served_says_why(script, store, releases, said):
+def test_what_is_not_served_says_why(script, store, releases, output):
     store.releases = releases
     _, err = deploy(script, store, 'platform.deploy("churn", version=3).wait(seconds=0.1)', fails=True)
-    assert said in err.splitlines()[-1]
+    assert output in err.splitlines()[-1]
 
 
 def test_without_a_platform_it_says_how_to_name_one(script):

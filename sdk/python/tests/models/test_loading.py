@@ -47,15 +47,15 @@ def test_a_model_is_loaded_with_its_own_code_beside_other_code_of_the_same_names
         print(Adds is own, BASE, shapes.Number)
         print(platform.load_model(platform.runs()[0].models[0]).version)
         """
-    told = [
+    message = [
         "LoadedModel('adds', version=2, framework='pickle') [13, 14] [12, 13] 2",
         "True mine of another project",
         "1",
     ]
-    assert script(load, **online)[0].splitlines() == told
+    assert script(load, **online)[0].splitlines() == message
     # The files are here now, and are not fetched again.
     store.blobs.clear()
-    assert script(load, **online)[0].splitlines() == told
+    assert script(load, **online)[0].splitlines() == message
 
 
 def test_code_of_somebody_else_runs_only_for_who_trusts_them(script, store, online, adds):
@@ -79,8 +79,8 @@ def test_code_of_somebody_else_runs_only_for_who_trusts_them(script, store, onli
 
 
 def test_what_cannot_be_loaded_says_why_and_what_to_install(script, store, online, adds):
-    (newest,) = (one for one in store.models["adds"] if one["version"] == 2)
-    newest["files"] = [one for one in newest["files"] if one["path"] != "shapes.py"]
+    (newest,) = (item for item in store.models["adds"] if item["version"] == 2)
+    newest["files"] = [item for item in newest["files"] if item["path"] != "shapes.py"]
     out, _ = script(
         """
         import sys

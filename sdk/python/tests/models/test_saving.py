@@ -147,7 +147,7 @@ def test_a_saved_file_is_registered_as_it_is(script, store, online):
 
 
 @pytest.mark.parametrize(
-    ("build", "options", "told"),
+    ("build", "options", "message"),
     [
         ("model = object()", "", "mark its class with @platform.model"),
         ("model = None", "", "NoneType"),
@@ -161,9 +161,9 @@ def test_a_saved_file_is_registered_as_it_is(script, store, online):
         ),
     ],
 )
-def test_what_cannot_be_saved_says_what_could(script, build, options, told):
+def test_what_cannot_be_saved_says_what_could(script, build, options, message):
     _, err = script(REGISTER.format(build=build, options=options), fails=True)
-    assert told in err and "PlatformError" in err
+    assert message in err and "PlatformError" in err
 
 
 def test_a_keras_error_is_not_reported_as_missing_tensorflow(script):

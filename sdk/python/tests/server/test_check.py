@@ -12,7 +12,7 @@ import pytest
 
 from engineersofai_platform.server import check
 
-SOUND = """
+VALID_MODEL = """
 class Model:
     def predict(self, rows):
         return [sum(row) for row in rows]
@@ -20,10 +20,10 @@ class Model:
 
 
 @pytest.fixture
-def tried(script, tmp_path):
+def validate(script, tmp_path):
     """Tries a model whose class is made by this code: exit code and lines."""
 
-    def trial(code, *arguments, example="[[1, 2], [3, 4]]", outputs=None, memory_mib=None, saved=None, **variables):
+    def run_check(code, *arguments, example="[[1, 2], [3, 4]]", outputs=None, memory_mib=None, saved=None, **variables):
         folder = tmp_path / "model"
         (folder / "source").mkdir(parents=True, exist_ok=True)
         (folder / "source" / "served.py").write_text(code)
@@ -49,21 +49,21 @@ def tried(script, tmp_path):
             preexec_fn=memory_mib and (lambda: resource.setrlimit(resource.RLIMIT_AS, (memory_mib << 20,) * 2)),
             timeout=300,
         )
-        trial.said = ended.stderr.decode()
+        run_check.stderr = ended.stderr.decode()
         return ended.returncode, ended.stdout.decode().splitlines()
 
-    return trial
+    return run_check
 
 
-def test_a_sound_model_passes_and_its_figures_are_recorded(tried, tmp_path, store, online):
+def test_a_sound_model_passes_and_its_figures_are_recorded(validate, tmp_path, store, online):
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "test_model.py").write_text(
         "import os, pytest\n"
         "def test_is_there():\n    assert os.path.exists(os.environ['MODEL_PATH'] + '/manifest.json')\n"
         "def test_later():\n    pytest.skip('not yet')\n"
     )
-    code, lines = tried(SOUND, outputs={"kind": "tensor", "dtype": "int64", "shape": [-1]}, **online)
-    assert code == 0 and lines[-1] == "passed", tried.said
+    code, lines = validate(VALID_MODEL, outputs={"kind": "tensor", "dtype": "int64", "shape": [-1]}, **online)
+    assert code == 0 and lines[-1] == "passed", validate.stderr
     assert "answers its example with integers of shape [2], which matches its signature" in lines
     assert "the same input gives the same output" in lines
     assert "1 of 1 tests passed, 1 skipped" in lines
@@ -73,22 +73,24 @@ def test_a_sound_model_passes_and_its_figures_are_recorded(tried, tmp_path, stor
     assert store.records(kind="close")[0]["status"] == "finished"
 
 
-def test_a_model_without_example_is_tried_with_a_row_made_up_for_it(tried):
-    code, lines = tried(SOUND, example=None)
-    assert code == 0, tried.said
+def test_a_model_without_example_is_tried_with_a_row_made_up_for_it(validate):
+    code, lines = validate(VALID_MODEL, example=None)
+    assert code == 0, validate.stderr
     assert "answers a synthetic row (no example was registered) with numbers of shape [1]" in lines
     assert any(line.startswith("no tests") for line in lines)
 
 
-def test_a_model_that_nobody_can_try_is_refused_with_what_to_do(tried):
-    code, lines = tried("class Model:\n    def predict(self, table):\n        return table['when'].year", example=None)
+def test_a_model_that_nobody_can_try_is_refused_with_what_to_do(validate):
+    code, lines = validate(
+        "class Model:\n    def predict(self, table):\n        return table['when'].year", example=None
+    )
     assert code == 1 and lines[-1].startswith("failed: "), lines
     assert "has no example" in lines[-1]
     assert lines[-1].endswith("register it again with example=, a few rows as its users will send them")
 
 
 @pytest.mark.parametrize(
-    ("code", "told"),
+    ("code", "message"),
     [
         ("import sys\nsys.exit(0)", "failed: the model cannot be loaded: SystemExit: 0"),
         ("import os\nos._exit(0)", "failed: the model's process ended with exit code 0 while loading"),
@@ -104,14 +106,14 @@ def test_a_model_that_nobody_can_try_is_refused_with_what_to_do(tried):
         ),
     ],
 )
-def test_a_model_that_ends_or_holds_its_process_while_it_is_loaded_is_told_of(tried, code, told):
-    assert tried(code, "--ready-within", "3" if "re.match" in code else "60") == (1, [told])
-    if "SIGSEGV" in told or "ready" in told:
-        assert "served.py" in tried.said, "the log shows where"
+def test_a_model_that_ends_or_holds_its_process_while_it_is_loaded_is_told_of(validate, code, message):
+    assert validate(code, "--ready-within", "3" if "re.match" in code else "60") == (1, [message])
+    if "SIGSEGV" in message or "ready" in message:
+        assert "served.py" in validate.stderr, "the log shows where"
 
 
 @pytest.mark.parametrize(
-    ("bomb", "told"),
+    ("bomb", "message"),
     [
         ((os._exit, (0,)), "the model's process ended with exit code 0 while loading"),
         ((bytearray, (1 << 60,)), "the model cannot be loaded: MemoryError"),
@@ -119,7 +121,7 @@ def test_a_model_that_ends_or_holds_its_process_while_it_is_loaded_is_told_of(tr
     ],
 )
 @pytest.mark.system
-def test_a_checkpoint_of_pytorch_that_is_no_model_harms_its_own_process_alone(tried, tmp_path, bomb, told):
+def test_a_checkpoint_of_pytorch_that_is_no_model_harms_its_own_process_alone(validate, tmp_path, bomb, message):
     import torch
 
     class Bomb:
@@ -129,26 +131,26 @@ def test_a_checkpoint_of_pytorch_that_is_no_model_harms_its_own_process_alone(tr
     (tmp_path / "model").mkdir()
     torch.save(Bomb(), tmp_path / "model" / "module.pt")
     saved = {"framework": "pytorch", "format": "state_dict", "path": "module.pt", "module": "module.pt"}
-    code, (line,) = tried("", saved=saved)
-    assert code == 1 and line.startswith("failed: " + told), tried.said
+    code, (line,) = validate("", saved=saved)
+    assert code == 1 and line.startswith("failed: " + message), validate.stderr
 
 
-def test_a_model_that_wants_all_memory_ends_alone(tried):
+def test_a_model_that_wants_all_memory_ends_alone(validate):
     hoards = "hoard = []\nwhile True:\n    hoard.append(bytearray(1 << 24))"
-    code, lines = tried(hoards, memory_mib=1024)
-    assert (code, lines) == (1, ["failed: the model cannot be loaded: MemoryError"]), tried.said
+    code, lines = validate(hoards, memory_mib=1024)
+    assert (code, lines) == (1, ["failed: the model cannot be loaded: MemoryError"]), validate.stderr
 
 
-def test_a_model_that_prints_a_gigabyte_has_a_log_that_ends(tried):
+def test_a_model_that_prints_a_gigabyte_has_a_log_that_ends(validate):
     prints = (
         "import sys\nfor _ in range(1024):\n    sys.stdout.write('x' * (1 << 20))\nprint()\nraise ValueError('dry')"
     )
-    code, lines = tried(prints)
+    code, lines = validate(prints)
     assert (code, lines) == (1, ["failed: the model cannot be loaded: ValueError: dry"])
-    assert len(tried.said) < 70_000 and "the rest is left out" in tried.said
+    assert len(validate.stderr) < 70_000 and "the rest is left out" in validate.stderr
 
 
-def test_what_a_model_answers_wrongly_fails_it(tried):
+def test_what_a_model_answers_wrongly_fails_it(validate):
     third = """
 import os
 class Model:
@@ -159,37 +161,37 @@ class Model:
             {}
         return ['yes' for _ in rows]
 """
-    code, lines = tried(third.format("os.abort()"))
+    code, lines = validate(third.format("os.abort()"))
     assert (code, lines[-1]) == (1, "failed: the model's process crashed (SIGABRT) under load")
-    code, lines = tried(third.format("raise ValueError('tired')"))
+    code, lines = validate(third.format("raise ValueError('tired')"))
     assert code == 1 and lines[-1].endswith("under load: the model failed on this input: ValueError: tired")
-    code, lines = tried(third.format("pass"), outputs={"kind": "tensor", "dtype": "float64", "shape": [-1]})
-    told = "given text of shape [2], allowed float64 of shape [-1]"
-    assert (code, lines[-1]) == (1, f"failed: the output does not match the signature ({told})")
+    code, lines = validate(third.format("pass"), outputs={"kind": "tensor", "dtype": "float64", "shape": [-1]})
+    message = "given text of shape [2], allowed float64 of shape [-1]"
+    assert (code, lines[-1]) == (1, f"failed: the output does not match the signature ({message})")
 
 
-def test_memory_that_grows_with_each_request_fails_it(tried):
+def test_memory_that_grows_with_each_request_fails_it(validate):
     keeps = "kept = []\nclass Model:\n    def predict(self, rows):\n        kept.append(b'x' * (1 << 19))\n        return rows"
-    code, lines = tried(keeps)
+    code, lines = validate(keeps)
     assert code == 1 and lines[-1].startswith("failed: memory grows with each request (given 5"), lines
     assert lines[-1].endswith(", allowed 64 KiB)")
 
 
-def test_memory_that_a_model_gives_back_counts(tried, store, online):
+def test_memory_that_a_model_gives_back_counts(validate, store, online):
     """It is there for a moment, and so must the reservation be."""
-    needs = SOUND.replace("        return", "        work = bytearray(100 << 20)\n        return")
-    code, lines = tried(needs, **online)
-    assert code == 0, tried.said
+    needs = VALID_MODEL.replace("        return", "        work = bytearray(100 << 20)\n        return")
+    code, lines = validate(needs, **online)
+    assert code == 0, validate.stderr
     assert any(" concurrent requests failed: " in line for line in lines), lines
     (((_, memory_mib),),) = [values for name, values in store.series().items() if name == "memory_mib"]
     assert memory_mib > 100
 
 
-def test_a_limit_that_is_passed_fails_it_with_both_figures(tried):
-    code, lines = tried(SOUND, "--latency-p99-ms", "0.001")
+def test_a_limit_that_is_passed_fails_it_with_both_figures(validate):
+    code, lines = validate(VALID_MODEL, "--latency-p99-ms", "0.001")
     assert code == 1 and lines[-1].startswith("failed: the p99 latency is too high (given ")
     assert lines[-1].endswith(" ms, allowed 0.001 ms)")
-    code, lines = tried(SOUND, "--memory-mib", "1", example=None)
+    code, lines = validate(VALID_MODEL, "--memory-mib", "1", example=None)
     assert code == 1 and lines[-1].endswith(" MiB, allowed 1 MiB)")
 
 
@@ -202,7 +204,7 @@ class Recorded:
 
 @pytest.mark.parametrize("has_pytest", [True, False])
 @pytest.mark.parametrize(
-    ("body", "passed", "told"),
+    ("body", "passed", "message"),
     [
         ("self.assertTrue(True)", 2, None),
         ("self.fail('no')", 1, r"failing tests \(given 1, allowed 0\)"),
@@ -210,7 +212,7 @@ class Recorded:
         ("time.sleep(3600)", 0, r"the tests timed out \(given more than 1 s, allowed 1 s\)"),
     ],
 )
-def test_the_tests_of_the_project_are_run_and_counted(tmp_path, monkeypatch, has_pytest, body, passed, told):
+def test_the_tests_of_the_project_are_run_and_counted(tmp_path, monkeypatch, has_pytest, body, passed, message):
     if not has_pytest:
         monkeypatch.setitem(sys.modules, "pytest", None)
     (tmp_path / "tests").mkdir()
@@ -219,11 +221,11 @@ def test_the_tests_of_the_project_are_run_and_counted(tmp_path, monkeypatch, has
         f"    def test_a(self): pass\n    def test_b(self): {body}\n"
     )
     run = Recorded()
-    if told is None:
-        check._passes_its_tests(str(tmp_path / "model"), run, 60)
+    if message is None:
+        check._run_project_tests(str(tmp_path / "model"), run, 60)
     else:
-        with pytest.raises(check.Failed, match=told):
-            check._passes_its_tests(str(tmp_path / "model"), run, 1 if "sleep" in body else 60)
+        with pytest.raises(check.Failed, match=message):
+            check._run_project_tests(str(tmp_path / "model"), run, 1 if "sleep" in body else 60)
     assert run.metrics == {"tests_passed": passed, "tests_total": 2 if passed else 0}
 
 

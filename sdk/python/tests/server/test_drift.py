@@ -34,8 +34,8 @@ def test_a_column_of_numbers_is_kept_as_its_deciles():
 
 def test_a_value_that_many_rows_share_has_a_bin_of_its_own():
     described = column([0.0] * 60 + [None] * 10 + [float(number) for number in range(1, 31)])
-    words = dict(zip(drift_reference.bins(described), described["shares"]))
-    assert (words["values below 0"], words["0"], words["missing values"]) == (0.0, 0.6, 0.1)
+    description = dict(zip(drift_reference.bins(described), described["shares"]))
+    assert (description["values below 0"], description["0"], description["missing values"]) == (0.0, 0.6, 0.1)
     # A column that never changed is seen to change.
     assert drift.compare(column([7] * 1000), [6] * 500).index > 5
 
@@ -43,7 +43,7 @@ def test_a_value_that_many_rows_share_has_a_bin_of_its_own():
 def test_categories_are_the_most_frequent_values_and_no_name_of_a_person():
     described = column(["red"] * 600 + ["blue"] * 300 + [f"person {number}" for number in range(100)])
     assert (described["values"], described["shares"]) == (["red", "blue"], [0.6, 0.3, 0.1, 0.0])
-    assert not drift_reference.is_watched(column([f"person {number}" for number in range(200)]))
+    assert not drift_reference.is_monitored(column([f"person {number}" for number in range(200)]))
 
 
 def test_a_reference_is_small_however_large_its_table():
@@ -51,7 +51,7 @@ def test_a_reference_is_small_however_large_its_table():
     assert profile["rows"] == 300_000 and profile["inputs"][3]["count"] == 10_000
     assert len(json.dumps(profile)) < 600_000
     wide = drift_reference.profile(numpy.zeros((100, 5000)))
-    assert len(wide["inputs"]) == drift_reference.MOST_COLUMNS
+    assert len(wide["inputs"]) == drift_reference.MAX_COLUMNS
 
 
 def test_tables_arrays_and_rows_are_understood_alike():
@@ -59,19 +59,19 @@ def test_tables_arrays_and_rows_are_understood_alike():
     table = pandas.DataFrame(rows, columns=["a", "b"])
     table["learned"] = "yes"
     by_name = drift_reference.profile(table, example=table[["b", "a"]][:3])["inputs"]
-    assert [one["name"] for one in by_name] == ["b", "a"], "in the order of the example, without what is learned"
+    assert [item["name"] for item in by_name] == ["b", "a"], "in the order of the example, without what is learned"
     listed = [
         drift_reference.profile(given)["inputs"] for given in (rows, numpy.array(rows), [tuple(row) for row in rows])
     ]
-    assert [one["shares"] for one in listed[0]] == [by_name[1]["shares"], by_name[0]["shares"]]
-    assert [one["shares"] for one in listed[0]] == [one["shares"] for one in listed[1]]
+    assert [item["shares"] for item in listed[0]] == [by_name[1]["shares"], by_name[0]["shares"]]
+    assert [item["shares"] for item in listed[0]] == [item["shares"] for item in listed[1]]
     assert listed[0] == listed[2]
     assert drift_reference.profile(sparse.csr_matrix(numpy.array(rows)))["inputs"] == listed[1]
 
 
 def test_what_cannot_be_a_reference_is_refused_with_what_can():
     table = pandas.DataFrame({"a": range(200)})
-    for given, example, words in [
+    for given, example, description in [
         (7, None, "reference is int; expected a DataFrame"),
         ({"a": [1]}, None, "reference is dict; expected"),
         ([[1.0]] * 99, None, "reference has 99 rows; expected"),
@@ -84,7 +84,7 @@ def test_what_cannot_be_a_reference_is_refused_with_what_can():
         (numpy.zeros((200, 3)), [[1.0, 2.0]], "has 3 values, but the example has 2"),
         (pandas.concat([table, table], axis=1), None, "several columns 'a'"),
     ]:
-        with pytest.raises(PlatformError, match=words):
+        with pytest.raises(PlatformError, match=description):
             drift_reference.profile(given, example=example)
 
 
@@ -92,15 +92,15 @@ def test_the_stability_index_is_that_of_a_known_example():
     # (0.3 - 0.5) ln(0.3 / 0.5) + (0.7 - 0.5) ln(0.7 / 0.5)
     assert drift.population_stability_index([50, 50], [30, 70]) == pytest.approx(0.169460, abs=1e-6)
     assert drift.population_stability_index([50, 50, 0], [5, 5, 0]) == 0.0
-    assert drift.population_stability_index([100, 0], [50, 50]) > drift.MOVED
+    assert drift.population_stability_index([100, 0], [50, 50]) > drift.PSI_DRIFT
 
 
 def test_each_test_agrees_with_scipy():
     for size, shift in [(200, 0.0), (700, 1.0), (1000, 3.0)]:
         first, second = sorted(NUMBERS[:900]), sorted(value + shift for value in NUMBERS[900 : 900 + size])
         expected = stats.ks_2samp(first, second)
-        found, chance = drift.kolmogorov_smirnov(first, second)
-        assert found == pytest.approx(expected.statistic) and chance == pytest.approx(expected.pvalue, abs=0.01)
+        found, p_value = drift.kolmogorov_smirnov(first, second)
+        assert found == pytest.approx(expected.statistic) and p_value == pytest.approx(expected.pvalue, abs=0.01)
         deviation = stats.tstd(first) * (899 / 900) ** 0.5
         assert drift.wasserstein(first, second) * deviation == pytest.approx(stats.wasserstein_distance(first, second))
     for first, second in [([10, 20, 30], [12, 18, 30]), ([5, 5], [50, 1]), ([9, 1, 4, 4, 1], [2, 2, 2, 9, 9])]:
@@ -113,35 +113,35 @@ def test_the_test_fits_the_number_of_rows_and_the_words_say_what_has_changed():
     numbers, colours = column(NUMBERS), column(["red"] * 700 + ["blue"] * 300)
     few, many = drift.compare(numbers, NUMBERS[:500]), drift.compare(numbers, [value + 20 for value in NUMBERS[:1500]])
     assert (few.test, many.test) == ("kolmogorov_smirnov", "wasserstein")
-    assert few.index < drift.WATCH and few.figure > 0.01
-    assert many.index > drift.MOVED and many.figure == pytest.approx(2.0, abs=0.1)
+    assert few.index < drift.PSI_WARNING and few.score > 0.01
+    assert many.index > drift.PSI_DRIFT and many.score == pytest.approx(2.0, abs=0.1)
     few, many = drift.compare(colours, ["red", "blue"] * 250), drift.compare(colours, ["blue"] * 1500)
     assert (few.test, many.test) == ("chi_squared", "jensen_shannon")
-    assert many.words == "100 % are 'blue' instead of 30 %"
+    assert many.description == "100 % are 'blue' instead of 30 %"
 
 
 def test_chance_alone_moves_no_column():
     described = column(NUMBERS)
     indices = [drift.compare(described, CHANCE.sample(NUMBERS, 200)).index for _ in range(200)]
-    assert max(indices) < drift.MOVED
+    assert max(indices) < drift.PSI_DRIFT
 
 
 def test_every_row_is_as_likely_to_be_kept():
     halves = [0, 0]
     for seed in range(40):
-        sample = drift_monitor.Sample([], most=100, seed=seed)
+        sample = drift_monitor.Reservoir([], capacity=100, seed=seed)
         for first in range(0, 5000, 50):
             sample.add(list(range(first, first + 50)), [0] * 50)
-        kept = sample.take(1)
-        assert len(kept) == 100 and sample.take(1) == []
-        for row, _ in kept:
+        retained = sample.take(1)
+        assert len(retained) == 100 and sample.take(1) == []
+        for row, _ in retained:
             halves[row >= 2500] += 1
     # 4000 rows: the deviation of one half is 32.
     assert abs(halves[0] - 2000) < 130
 
 
 def test_a_caller_cannot_fill_the_memory():
-    sample = drift_monitor.Sample(["a"])
+    sample = drift_monitor.Reservoir(["a"])
     long = "x" * 10_000
     sample.add([{"a": long, "b": long}, [long] * 1000, [[long]], 10**4000], [long, None, {"a": long}, {"b": long}])
     assert len(json.dumps(sample.take(1))) < 30_000
@@ -165,19 +165,19 @@ def test_a_replica_tells_its_run_prometheus_and_its_log_which_column_has_moved(i
         PLATFORM_SPOOL=str(spool),
     ).wait_until(200)
     for _ in range(300):
-        server.ask("/example", method="POST")
+        server.request("/example", method="POST")
     rows = [{"age": age, "income": income + 30} for age, income in zip(NUMBERS[2000:2400], NUMBERS[3000:3400])]
-    assert server.ask("/predict", rows)[0] == 200
+    assert server.request("/predict", rows)[0] == 200
     deadline = time.monotonic() + 60
-    while 'drift_psi{column="answer"}' not in server.ask("/metrics")[1]:
+    while 'drift_psi{column="answer"}' not in server.request("/metrics")[1]:
         assert time.monotonic() < deadline
-    gauges = dict(line.rsplit(" ", 1) for line in server.ask("/metrics")[1].splitlines() if "drift_psi{" in line)
+    gauges = dict(line.rsplit(" ", 1) for line in server.request("/metrics")[1].splitlines() if "drift_psi{" in line)
     by_column = {key.split('"')[1]: float(value) for key, value in gauges.items()}
-    assert by_column["age"] < drift.WATCH < drift.MOVED < by_column["income"]
-    assert by_column["answer"] > drift.MOVED, "and so has what it answers"
+    assert by_column["age"] < drift.PSI_WARNING < drift.PSI_DRIFT < by_column["income"]
+    assert by_column["answer"] > drift.PSI_DRIFT, "and so has what it answers"
     server.process.terminate()
-    _, said = server.end()
-    assert said.count("column income has drifted: ") == 1 and "column age" not in said
+    _, output = server.end()
+    assert output.count("column income has drifted: ") == 1 and "column age" not in output
     records = [json.loads(line) for path in spool.rglob("*.ndjson") for line in path.read_text().splitlines()]
     points = {
         record["keys"][point[0]]: point[3]
@@ -205,16 +205,16 @@ def test_a_look_that_is_under_way_when_the_server_stops_is_told(incomes, script)
             closes.wait()
             return compare(reference, values)
 
-        class Closing(drift_monitor.Watch):
+        class Closing(drift_monitor.DriftMonitor):
             def close(self):
                 closes.set()
                 super().close()
 
         drift.compare = compare_once_it_closes
         reference = json.load(open({str(incomes / "reference.json")!r}))
-        recording = drift_monitor.Recording()
+        recording = drift_monitor.ReplicaMetrics()
         watched = Closing(reference, inputs.Inputs(None), 0.01, CollectorRegistry(), recording)
-        watched.see([[50.0, 50.0]] * 300, [True] * 300)
+        watched.observe([[50.0, 50.0]] * 300, [True] * 300)
         looks.wait()
         watched.close()
         recording.close()

@@ -8,7 +8,7 @@ import inspect
 import pytest
 from test_frameworks import WORDS, bert_tokenizer, logits_of
 
-from engineersofai_platform.server.backends.encoders import shorten
+from engineersofai_platform.server.backends.encoders import optimize
 
 # The tests import PyTorch themselves, so that this module can be collected without it.
 pytestmark = pytest.mark.system
@@ -45,19 +45,19 @@ def classifier(kind):
 def test_an_encoder_gives_the_same_scores(kind):
     import torch
 
-    usual, tokenizer = classifier(kind), bert_tokenizer()
-    short = copy.deepcopy(usual)
-    assert shorten(short, tokenizer)
-    assert inspect.signature(short.forward) == inspect.signature(usual.forward)
+    original, tokenizer = classifier(kind), bert_tokenizer()
+    short = copy.deepcopy(original)
+    assert optimize(short, tokenizer)
+    assert inspect.signature(short.forward) == inspect.signature(original.forward)
     for texts in BATCHES:
-        torch.testing.assert_close(logits_of(short, tokenizer, texts), logits_of(usual, tokenizer, texts))
+        torch.testing.assert_close(logits_of(short, tokenizer, texts), logits_of(original, tokenizer, texts))
 
 
 def test_padding_is_not_computed_and_the_last_layer_computes_one_token_of_each_text(monkeypatch):
     import torch
 
     model, tokenizer = classifier("bert"), bert_tokenizer()
-    assert shorten(model, tokenizer) and shorten(model, tokenizer)
+    assert optimize(model, tokenizer) and optimize(model, tokenizer)
     linear, rows = torch.nn.functional.linear, []
 
     def counted(states, *weights):
@@ -73,11 +73,11 @@ def test_padding_is_not_computed_and_the_last_layer_computes_one_token_of_each_t
 def test_a_mask_that_hides_the_first_token_is_obeyed():
     import torch
 
-    usual = classifier("bert")
-    short = copy.deepcopy(usual)
-    assert shorten(short, bert_tokenizer())
-    asked = {"input_ids": torch.tensor([[0, 2, 5, 3]]), "attention_mask": torch.tensor([[0, 1, 1, 1]])}
-    torch.testing.assert_close(short(**asked).logits, usual(**asked).logits)
+    original = classifier("bert")
+    short = copy.deepcopy(original)
+    assert optimize(short, bert_tokenizer())
+    requested = {"input_ids": torch.tensor([[0, 2, 5, 3]]), "attention_mask": torch.tensor([[0, 1, 1, 1]])}
+    torch.testing.assert_close(short(**requested).logits, original(**requested).logits)
 
 
 @pytest.mark.parametrize(
@@ -91,5 +91,5 @@ def test_a_mask_that_hides_the_first_token_is_obeyed():
 )
 def test_a_network_that_would_answer_otherwise_stays_as_it_is(kind):
     model = classifier(kind)
-    assert not shorten(model, bert_tokenizer())
+    assert not optimize(model, bert_tokenizer())
     assert not [module for module in model.modules() if "forward" in vars(module) or module._forward_pre_hooks]

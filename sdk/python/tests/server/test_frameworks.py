@@ -20,7 +20,7 @@ import numpy
 import pandas
 import pytest
 import uvicorn
-from agreement import alike, assert_load_model_agrees
+from agreement import approx_equal, assert_load_model_agrees
 from conftest import needing
 from serving import registered
 
@@ -28,7 +28,7 @@ from engineersofai_platform import _loading, model
 from engineersofai_platform._models import signatures
 from engineersofai_platform.server import loading
 from engineersofai_platform.server.api.application import application
-from engineersofai_platform.server.api.service import Serving
+from engineersofai_platform.server.api.service import Service
 from engineersofai_platform.server.backends import question_answering
 
 # As `serving.registered` names its model.
@@ -52,7 +52,7 @@ class Url:
 
     def __init__(self, folder, model=None):
         self.folder = str(folder)
-        self.serving = Serving(concurrency=1, largest_body_bytes=1 << 24, drift_seconds=0)
+        self.serving = Service(concurrency=1, max_body_bytes=1 << 24, drift_seconds=0)
         self.serving.serve(model or loading.load(str(folder)))
         self.socket = socket.socket()
         self.socket.bind(("127.0.0.1", 0))
@@ -64,14 +64,14 @@ class Url:
             assert self.thread.is_alive()
             time.sleep(0.001)
 
-    def ask(self, body, path="/predict", method="POST"):
+    def request(self, body, path="/predict", method="POST"):
         connection = http.client.HTTPConnection(*self.socket.getsockname(), timeout=120)
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         connection.request(method, path, content)
         answer = connection.getresponse()
-        told = json.loads(answer.read())
+        response = json.loads(answer.read())
         connection.close()
-        return answer.status, told
+        return answer.status, response
 
     def loaded(self):
         """The same files, as `load_model` loads them after the download."""
@@ -105,10 +105,10 @@ PEOPLE = pandas.DataFrame(
 )
 STAYS = ["stays" if age < 50 else "leaves" for age in PEOPLE["age"]]
 NUMBERS = PEOPLE[["age", "spent"]]
-ASKED = [{"age": 25, "spent": 7.5}, {"age": 75, "spent": 80.0}]
+ROWS = [{"age": 25, "spent": 7.5}, {"age": 75, "spent": 80.0}]
 
 
-def asked_table(rows=ASKED):
+def request_table(rows=ROWS):
     return pandas.DataFrame(rows)
 
 
@@ -117,7 +117,7 @@ def sklearn_classifier():
     from sklearn.linear_model import LogisticRegression
 
     model = LogisticRegression(max_iter=1000).fit(NUMBERS, STAYS)
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind()
@@ -143,7 +143,7 @@ def sklearn_pipeline_of_columns():
     model = make_pipeline(columns, LogisticRegression(max_iter=1000)).fit(PEOPLE, STAYS)
     # The column that it was fitted with and does not use may be left out.
     rows = [{"town": "ulm", "age": 20, "said": "bad"}, {"town": "graz", "age": 78, "said": "good"}]
-    return model, rows, model.predict(asked_table(rows))
+    return model, rows, model.predict(request_table(rows))
 
 
 @kind()
@@ -173,7 +173,7 @@ def sklearn_fractions_of_whole_numbers():
     people = PEOPLE[["age"]].assign(rooms=PEOPLE.index % 4)
     model = make_pipeline(SimpleImputer(), LinearRegression()).fit(people, PEOPLE["spent"])
     rows = [{"age": 30.5, "rooms": 3}, {"age": 30, "rooms": None}]
-    return model, rows, model.predict(asked_table(rows)), {"example": people[:3]}
+    return model, rows, model.predict(request_table(rows)), {"example": people[:3]}
 
 
 @kind()
@@ -184,7 +184,7 @@ def sklearn_true_and_false():
     people = PEOPLE[["age"]].assign(is_new=PEOPLE.index % 3 == 0)
     model = LinearRegression().fit(people, PEOPLE["spent"] * (1 + people["is_new"]))
     rows = [{"age": 30, "is_new": True}, {"age": 30, "is_new": False}]
-    return model, rows, model.predict(asked_table(rows))
+    return model, rows, model.predict(request_table(rows))
 
 
 @kind()
@@ -206,7 +206,7 @@ def sklearn_cluster():
     from sklearn.cluster import KMeans
 
     model = KMeans(2, n_init=1, random_state=0).fit(NUMBERS)
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind()
@@ -214,8 +214,8 @@ def sklearn_outliers():
     from sklearn.ensemble import IsolationForest
 
     model = IsolationForest(n_estimators=10, random_state=0).fit(NUMBERS)
-    rows = [*ASKED, {"age": -900, "spent": 9e6}]
-    return model, rows, model.predict(asked_table(rows))
+    rows = [*ROWS, {"age": -900, "spent": 9e6}]
+    return model, rows, model.predict(request_table(rows))
 
 
 @kind()
@@ -223,7 +223,7 @@ def sklearn_several_outputs():
     from sklearn.tree import DecisionTreeRegressor
 
     model = DecisionTreeRegressor().fit(NUMBERS, numpy.stack([NUMBERS["age"], NUMBERS["spent"] / 7], axis=1))
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind()
@@ -233,7 +233,7 @@ def sklearn_several_labels():
 
     wanted = numpy.array([STAYS, PEOPLE["town"]], dtype=object).T
     model = MultiOutputClassifier(DecisionTreeClassifier()).fit(NUMBERS, wanted)
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind()
@@ -241,7 +241,7 @@ def sklearn_preparation():
     from sklearn.preprocessing import MinMaxScaler
 
     model = MinMaxScaler().fit(NUMBERS)
-    return model, ASKED, model.transform(asked_table())
+    return model, ROWS, model.transform(request_table())
 
 
 @kind()
@@ -251,7 +251,7 @@ def sklearn_categories():
     people = PEOPLE[["age"]].assign(town=PEOPLE["town"].astype("category"))
     model = HistGradientBoostingClassifier(max_iter=5, categorical_features=[1]).fit(people, STAYS)
     rows = [{"age": 30, "town": "bern"}, {"age": 70, "town": "ulm"}]
-    table = asked_table(rows).astype({"town": people["town"].dtype})
+    table = request_table(rows).astype({"town": people["town"].dtype})
     return model, rows, model.predict(table), {"example": people[:3]}
 
 
@@ -260,7 +260,7 @@ def xgboost_classifier():
     import xgboost
 
     model = xgboost.XGBClassifier(n_estimators=5).fit(NUMBERS, [int(stays == "stays") for stays in STAYS])
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind("xgboost")
@@ -271,7 +271,7 @@ def xgboost_own_objective():
         return given - wanted, numpy.ones_like(given)
 
     model = xgboost.XGBRegressor(n_estimators=5, objective=squared, base_score=0.0).fit(NUMBERS, NUMBERS["spent"])
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind("xgboost")
@@ -281,7 +281,12 @@ def xgboost_categories():
     people = PEOPLE[["age"]].assign(town=PEOPLE["town"].astype("category"))
     model = xgboost.XGBRegressor(n_estimators=5, enable_categorical=True).fit(people, PEOPLE.index % 4)
     rows = [{"age": 30, "town": "bern"}, {"age": 30, "town": "ulm"}, {"age": 30, "town": "graz"}]
-    return model, rows, model.predict(asked_table(rows).astype({"town": people["town"].dtype})), {"example": people[:3]}
+    return (
+        model,
+        rows,
+        model.predict(request_table(rows).astype({"town": people["town"].dtype})),
+        {"example": people[:3]},
+    )
 
 
 @kind("xgboost")
@@ -290,7 +295,7 @@ def xgboost_booster():
 
     matrix = xgboost.DMatrix(NUMBERS, label=NUMBERS["spent"])
     model = xgboost.train({"max_depth": 2}, matrix, num_boost_round=5)
-    return model, ASKED, model.predict(xgboost.DMatrix(asked_table()))
+    return model, ROWS, model.predict(xgboost.DMatrix(request_table()))
 
 
 @kind("lightgbm")
@@ -302,7 +307,7 @@ def lightgbm_classifier():
     people = people.astype({"land": "category", "town": "category"})
     model = lightgbm.LGBMClassifier(n_estimators=5, min_child_samples=2, verbose=-1).fit(people, STAYS)
     rows = [{"land": "de", "age": 30, "town": "bern"}, {"land": "de", "age": 70, "town": "ulm"}]
-    return model, rows, model.predict(asked_table(rows).astype(people.dtypes))
+    return model, rows, model.predict(request_table(rows).astype(people.dtypes))
 
 
 def _squared(wanted, given):
@@ -315,7 +320,7 @@ def lightgbm_regressor_with_its_own_objective():
 
     model = lightgbm.LGBMRegressor(n_estimators=5, min_child_samples=2, objective=_squared, verbose=-1)
     model.fit(NUMBERS, NUMBERS["spent"])
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind("lightgbm")
@@ -324,17 +329,17 @@ def lightgbm_classifier_with_its_own_objective():
 
     model = lightgbm.LGBMClassifier(n_estimators=5, min_child_samples=2, objective=_squared, verbose=-1)
     model.fit(NUMBERS, [int(stays == "stays") for stays in STAYS])
-    return model, ASKED, model.predict(asked_table())
+    return model, ROWS, model.predict(request_table())
 
 
 @kind("lightgbm")
 def lightgbm_booster():
     import lightgbm
 
-    kept = lightgbm.Dataset(NUMBERS.rename(columns={"spent": "spent in all"}), NUMBERS["spent"])
-    model = lightgbm.train({"min_data_in_leaf": 2, "verbose": -1}, kept, 5)
-    rows = [{"age": row["age"], "spent in all": row["spent"]} for row in ASKED]
-    return model, rows, model.predict(asked_table(rows))
+    retained = lightgbm.Dataset(NUMBERS.rename(columns={"spent": "spent in all"}), NUMBERS["spent"])
+    model = lightgbm.train({"min_data_in_leaf": 2, "verbose": -1}, retained, 5)
+    rows = [{"age": row["age"], "spent in all": row["spent"]} for row in ROWS]
+    return model, rows, model.predict(request_table(rows))
 
 
 @kind("catboost")
@@ -344,7 +349,7 @@ def catboost_categories():
     options = {"iterations": 5, "verbose": 0, "allow_writing_files": False}
     model = catboost.CatBoostClassifier(cat_features=["town"], **options).fit(PEOPLE[["age", "town"]], STAYS)
     rows = [{"age": 30, "town": "bern"}, {"age": 70, "town": "ulm"}]
-    return model, rows, model.predict(asked_table(rows))
+    return model, rows, model.predict(request_table(rows))
 
 
 @kind("onnx", "onnxruntime")
@@ -526,7 +531,7 @@ def transformers_several_classes_at_once():
         [{"label": labels[place], "score": float(score)} for place, score in enumerate(row)]
         for row in logits_of(model, tokenizer).sigmoid()
     ]
-    wanted = [sorted(row, key=lambda one: -one["score"]) for row in rows]
+    wanted = [sorted(row, key=lambda item: -item["score"]) for row in rows]
     return model, TEXTS, wanted, {"tokenizer": tokenizer}
 
 
@@ -565,13 +570,13 @@ def transformers_questions():
     model, tokenizer = bert("BertForQuestionAnswering")
     # Longer than what is read at once, and with a word that comes twice.
     row = {"question": "good film", "context": " ".join(["a good bad film", *WORDS[9:]])}
-    own = question_answering.answering(model, tokenizer)(**row)
+    own = question_answering.make_answerer(model, tokenizer)(**row)
     try:
         pipeline = transformers.pipeline("question-answering", model=model, tokenizer=tokenizer, device="cpu")
     except KeyError:
         # The fifth release has none, and the network still answers.
         return model, [row], [own], {"tokenizer": tokenizer}
-    assert alike(own, pipeline(**row)), (own, pipeline(**row))
+    assert approx_equal(own, pipeline(**row)), (own, pipeline(**row))
     return pipeline, [row], [pipeline(**row)]
 
 
@@ -711,50 +716,50 @@ def test_a_url_answers_what_the_model_answers(serve, name):
     _, make = KINDS[name]
     model, rows, wanted, *options = make()
     url = serve(model, **(options[0] if options else {}))
-    assert url.serving.model.untried is None
-    status, answer = url.ask(rows)
+    assert url.serving.model.warm_up_error is None
+    status, answer = url.request(rows)
     assert status == 200, answer
     wanted = signatures.plain(wanted)
-    assert alike(answer["predictions"], wanted), f"{answer['predictions']} instead of {wanted}"
+    assert approx_equal(answer["predictions"], wanted), f"{answer['predictions']} instead of {wanted}"
     assert_load_model_agrees(url, rows, random.Random(name))
     # What it shows as an example is answered as well.
-    status, told = url.ask(b"", "/example")
-    assert status == 200, told
+    status, response = url.request(b"", "/example")
+    assert status == 200, response
     inputs = tensors_of(rows, url)
     if not inputs:
         # Nobody knows what a function takes.
         return
-    status, told = url.ask({"inputs": inputs}, f"/v2/models/{NAME}/infer")
-    assert status == 200, told
+    status, response = url.request({"inputs": inputs}, f"/v2/models/{NAME}/infer")
+    assert status == 200, response
     # What it says of its answers is what comes.
-    _, described = url.ask(b"", f"/v2/models/{NAME}", "GET")
-    named = [(one["name"], one["datatype"]) for one in described["outputs"] if one["name"] != "predict_proba"]
-    assert [(one["name"], one["datatype"]) for one in told["outputs"]] == named
-    values = [read(value) for output in told["outputs"] for value in output["data"]]
-    assert alike(flat(values), flat(answer["predictions"])), told["outputs"]
+    _, described = url.request(b"", f"/v2/models/{NAME}", "GET")
+    named = [(item["name"], item["datatype"]) for item in described["outputs"] if item["name"] != "predict_proba"]
+    assert [(item["name"], item["datatype"]) for item in response["outputs"]] == named
+    values = [read(value) for output in response["outputs"] for value in output["data"]]
+    assert approx_equal(flat(values), flat(answer["predictions"])), response["outputs"]
 
 
 def tensors_of(rows, url):
     """Rows as the Open Inference Protocol has them, by what the model says of its inputs."""
-    status, told = url.ask(b"", f"/v2/models/{NAME}", "GET")
-    assert status == 200 and told["outputs"], told
-    if not told["inputs"] or isinstance(rows[0], list) and isinstance(rows[0][0], dict):
+    status, response = url.request(b"", f"/v2/models/{NAME}", "GET")
+    assert status == 200 and response["outputs"], response
+    if not response["inputs"] or isinstance(rows[0], list) and isinstance(rows[0][0], dict):
         # A conversation is no tensor.
         return []
-    if isinstance(rows[0], dict) and len(told["inputs"]) > 1:
+    if isinstance(rows[0], dict) and len(response["inputs"]) > 1:
         # LightGBM has underscores for spaces.
         rows = [{name.replace(" ", "_"): value for name, value in row.items()} for row in rows]
-        columns = [(one, [row.get(one["name"]) for row in rows]) for one in told["inputs"]]
-        return [{**one, "shape": [len(rows)], "data": values} for one, values in columns]
+        columns = [(item, [row.get(item["name"]) for row in rows]) for item in response["inputs"]]
+        return [{**item, "shape": [len(rows)], "data": values} for item, values in columns]
     values = numpy.array([list(row.values()) if isinstance(row, dict) else row for row in rows])
-    return [{**told["inputs"][0], "shape": list(values.shape), "data": values.ravel().tolist()}]
+    return [{**response["inputs"][0], "shape": list(values.shape), "data": values.ravel().tolist()}]
 
 
 def flat(value):
     """The values of an answer one after the other; an object is one."""
-    if isinstance(value, dict) and all(isinstance(one, list) for one in value.values()):
+    if isinstance(value, dict) and all(isinstance(item, list) for item in value.values()):
         value = list(value.values())
-    return [one for part in value for one in flat(part)] if isinstance(value, list) else [value]
+    return [item for part in value for item in flat(part)] if isinstance(value, list) else [value]
 
 
 def read(value):

@@ -19,7 +19,7 @@ from engineersofai_platform._models import drift_reference
 from engineersofai_platform._models.signatures import plain
 from engineersofai_platform.server import loading
 from engineersofai_platform.server.monitoring import drift, drift_monitor
-from engineersofai_platform.server.monitoring.drift_columns import WatchedColumn
+from engineersofai_platform.server.monitoring.drift_columns import MonitoredColumn
 from engineersofai_platform.server.schema import inputs
 
 SHOPS = [f"shop {number}" for number in range(200)]
@@ -32,7 +32,7 @@ def random_table(seed, rows):
     kinds = {
         "half": (few, "float16"),
         "single": ([*few, None], "float32"),
-        "thirds": ([one / 3 for one in few], "float64"),
+        "thirds": ([item / 3 for item in few], "float64"),
         "dense": ([48.137 + rng.random() / 1e4 for _ in range(500)], "float64"),
         "code": ([20250101, 20250102, 20250103], "int64"),
         "nullable": ([1, 2, None], "Int64"),
@@ -66,7 +66,7 @@ def test_load_model_and_the_url_give_the_model_the_same_table(serve, seed):  # n
     url = serve(Echo(), example=table)
     shuffled = table.sample(frac=1, axis=1, random_state=seed).sample(frac=1, random_state=seed)
     rows = plain(shuffled.to_dict("records"))
-    wanted, loaded = url.ask(rows)[1]["predictions"], url.loaded()
+    wanted, loaded = url.request(rows)[1]["predictions"], url.loaded()
     recoded = shuffled.assign(size=shuffled["size"].astype(str).astype("category"), target=1)
     for given in (shuffled, recoded, shuffled.astype(object), pandas.DataFrame(rows), shuffled.to_dict("records")):
         assert loaded.predict(given) == wanted
@@ -86,7 +86,7 @@ def test_load_model_takes_sparse_matrices_and_the_url_rejects_ambiguous_requests
         ({"dataframe_split": {"columns": ["a", "a"], "data": rows}}, "several columns are named 'a'"),
         ({"inputs": {"b": [1], "a": [2]}}, "without column names"),
     ]:
-        status, response = url.ask(body)
+        status, response = url.request(body)
         assert status == 400 and message in response["error"]
 
 
@@ -96,17 +96,19 @@ def test_load_model_takes_sparse_matrices_and_the_url_rejects_ambiguous_requests
 def test_one_row_gets_one_prediction(serve, name, row):  # noqa: F811
     trained, _, _, *options = KINDS[name][1]()
     url = serve(trained, **(options[0] if options else {}))
-    assert [url.loaded().predict(row)] == url.ask({"inputs": row})[1]["predictions"]
+    assert [url.loaded().predict(row)] == url.request({"inputs": row})[1]["predictions"]
 
 
 def psi_by_column(served, body):
     registry = CollectorRegistry()
-    watcher = drift_monitor.Watch(served.reference, served.taken, 60, registry, drift_monitor.Recording())
+    watcher = drift_monitor.DriftMonitor(
+        served.reference, served.input_schema, 60, registry, drift_monitor.ReplicaMetrics()
+    )
     watcher.close()
-    rows = inputs.rows_of(body, served.taken)
-    watcher.see(rows, served.answer([served.taken.read(rows)])["predictions"])
-    watcher._tell(watcher._sample.take())
-    return {one.labels["column"]: one.value for metric in registry.collect() for one in metric.samples}
+    rows = inputs.rows_of(body, served.input_schema)
+    watcher.observe(rows, served.predict_batch([served.input_schema.read(rows)])["predictions"])
+    watcher._report(watcher._sample.take())
+    return {item.labels["column"]: item.value for metric in registry.collect() for item in metric.samples}
 
 
 @model
@@ -132,7 +134,7 @@ def test_training_rows_do_not_drift_in_any_notation(tmp_path, seed):
         assert found == pytest.approx(dict.fromkeys([*table, "answer thirds", "answer single"], 0), abs=0.01)
     shifted = table.assign(single=table["single"] + 7, code=table["code"] + 1, shop=SHOPS[seed])
     found = psi_by_column(served, plain(shifted.to_dict("records")))
-    assert {name for name in found if found[name] > drift.MOVED} == {"single", "code", "shop", "answer single"}
+    assert {name for name in found if found[name] > drift.PSI_DRIFT} == {"single", "code", "shop", "answer single"}
 
 
 @pytest.mark.filterwarnings("ignore")
@@ -154,13 +156,13 @@ def test_rare_categories_are_watched_without_being_stored(skew):
     assert "shop 150" not in json.dumps(reference)
 
     def compare(rows):
-        return drift.compare(reference, WatchedColumn(reference, "shop", 0).values(rows))
+        return drift.compare(reference, MonitoredColumn(reference, "shop", 0).values(rows))
 
-    assert max(compare(rng.choices(SHOPS, weights, k=400)).index for _ in range(50)) < drift.MOVED
-    assert min(compare([shop] * 200).index for shop in SHOPS) > drift.MOVED
-    assert compare([shop.upper() for shop in SHOPS]).index > drift.MOVED
+    assert max(compare(rng.choices(SHOPS, weights, k=400)).index for _ in range(50)) < drift.PSI_DRIFT
+    assert min(compare([shop] * 200).index for shop in SHOPS) > drift.PSI_DRIFT
+    assert compare([shop.upper() for shop in SHOPS]).index > drift.PSI_DRIFT
 
 
 def test_new_dates_are_not_drift():
     days = plain(pandas.Series(pandas.date_range("2025-01-01", periods=200)))
-    assert not drift_reference.is_watched(drift_reference.column("day", days * 10))
+    assert not drift_reference.is_monitored(drift_reference.column("day", days * 10))

@@ -46,7 +46,7 @@ def test_every_way_of_writing_a_date_is_that_date(written):
     + [1241136000, 1241136000000000, 20090501, 0, True, ["2009-05-01"]],
 )
 def test_what_could_be_two_dates_is_refused(written):
-    with pytest.raises(inputs.Refused, match="row 1: value is .*; it must be a date such as 2009-05-01"):
+    with pytest.raises(inputs.InvalidRequest, match="row 1: value is .*; it must be a date such as 2009-05-01"):
         read(pandas.to_datetime(["2001-02-03"]), written)
 
 
@@ -59,12 +59,14 @@ def test_moments_are_in_the_time_zone_of_their_column():
 
 def test_whole_numbers_of_an_example_are_no_rule_for_a_model_that_computes_with_floats():
     described = signatures.describe(pandas.DataFrame({"age": [25], "rooms": [3]}))
-    taken = inputs.Inputs(described, takes_fractions=True)
-    table = taken.build([taken.read([{"age": 25.5, "rooms": 3}]), taken.read([{"age": None, "rooms": 4.0}])])
+    input_schema = inputs.Inputs(described, accepts_floats=True)
+    table = input_schema.build(
+        [input_schema.read([{"age": 25.5, "rooms": 3}]), input_schema.read([{"age": None, "rooms": 4.0}])]
+    )
     assert table["age"].isna().tolist() == [False, True] and table["age"][0] == 25.5
     assert table["rooms"].tolist() == [3, 4] and table["rooms"].dtype == "int64"
-    for given, told in [(25.5, "25.5; it must be an integer"), (None, "null; it must be a number")]:
-        with pytest.raises(inputs.Refused, match=told):
+    for given, message in [(25.5, "25.5; it must be an integer"), (None, "null; it must be a number")]:
+        with pytest.raises(inputs.InvalidRequest, match=message):
             inputs.Inputs(described).read([{"age": given, "rooms": 3}])
 
 
@@ -76,7 +78,9 @@ def test_a_duration_is_read_as_pandas_reads_it(written):
 
 @pytest.mark.parametrize("written", ["P", "PT", "P1M", "P1Y", "P1DT", "1 month", "", 5])
 def test_a_duration_of_no_certain_length_is_refused(written):
-    with pytest.raises(inputs.Refused, match="row 1: value is .*; it must be a duration such as 1 days 02:30:00"):
+    with pytest.raises(
+        inputs.InvalidRequest, match="row 1: value is .*; it must be a duration such as 1 days 02:30:00"
+    ):
         read(pandas.to_timedelta(["1 days"]), written)
 
 
@@ -106,11 +110,11 @@ def test_nan_is_a_missing_text(dtype):
 @pytest.mark.parametrize("value", [7, 7.5, True, ["a"], {"a": 1}])
 def test_text_is_text(value):
     for example in (["ulm", None], pandas.array(["ulm"], dtype="string")):
-        with pytest.raises(inputs.Refused, match="it must be text"):
+        with pytest.raises(inputs.InvalidRequest, match="it must be text"):
             read(example, value)
     for example in (numpy.array(["ulm"]), numpy.array(["ulm"], dtype=object), ["ulm"], [["ulm"]]):
         rows = [[value]] if example == [["ulm"]] else [value]
-        with pytest.raises(inputs.Refused):
+        with pytest.raises(inputs.InvalidRequest):
             inputs.arrange(rows, signatures.describe(example))
 
 
@@ -130,7 +134,7 @@ def test_null_is_what_is_missing_in_an_array():
     listed = inputs.arrange([[1, None]], signatures.describe([[1.0, 2.0]]))
     assert listed[0][0] == 1.0 and listed[0][1] != listed[0][1]
     for rows in ([[1, None]], [[1, "2"]], [[]], [[1], [1, 2]]):
-        with pytest.raises(inputs.Refused):
+        with pytest.raises(inputs.InvalidRequest):
             inputs.arrange(rows, {"kind": "tensor", "dtype": "int64", "shape": [-1, 2]})
 
 
@@ -152,7 +156,7 @@ def test_rows_come_in_every_form_that_clients_write():
         *(split, {"dataframe_split": split}, {"columns": {"age": [25, 70], "town": ["ulm", "bern"]}}),
     ):
         assert [list(row.values()) for row in inputs.rows_of(body)] == rows
-    with pytest.raises(inputs.Refused, match="one value per column"):
+    with pytest.raises(inputs.InvalidRequest, match="one value per column"):
         inputs.rows_of({"columns": ["age", "town"], "data": [[25]]})
 
 
@@ -177,14 +181,14 @@ class Fitted:
 def test_columns_of_which_nothing_is_known_are_found_by_trying(capsys):
     Fitted.__module__ = "sklearn.fitted"
     signature, rows = introspection.signature_of(Fitted(), "churn")
-    assert [(one["name"], one["dtype"]) for one in signature["inputs"]["columns"]] == [
+    assert [(item["name"], item["dtype"]) for item in signature["inputs"]["columns"]] == [
         ("age", "float64"),
         # It takes whatever stands there.
         ("town", "object"),
         ("when", "datetime64[ns]"),
     ]
-    taken = inputs.arrange([[25, "ulm", "2009-05-01"], [25, 7, "2009-05-01"]], signature["inputs"])
-    assert list(Fitted().predict(taken)) == [3, 1]
+    input_schema = inputs.arrange([[25, "ulm", "2009-05-01"], [25, 7, "2009-05-01"]], signature["inputs"])
+    assert list(Fitted().predict(input_schema)) == [3, 1]
     Fitted.predict = lambda self, table: 1 / 0
     assert introspection.signature_of(Fitted(), "churn") == (None, None)
     assert "has no known input signature (ZeroDivisionError: " in capsys.readouterr().err
@@ -194,7 +198,7 @@ def test_categories_that_nobody_can_place_are_not_guessed():
     size = pandas.Categorical([1, 2, 3] * 20, ordered=True)
     table = pandas.DataFrame({"size": size, "town": pandas.Categorical(["ulm", "bern"] * 30)})
     model = lightgbm.LGBMRegressor(n_estimators=2, min_child_samples=2, verbose=-1).fit(table, list(range(60)))
-    assert list(introspection.proposals(model)) == []
+    assert list(introspection.candidates(model)) == []
 
 
 def test_numbers_without_one_in_json_are_null_or_text():

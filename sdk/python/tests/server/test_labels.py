@@ -5,25 +5,25 @@ from prometheus_client import CollectorRegistry
 from test_frameworks import KINDS, serve  # noqa: F401
 
 from engineersofai_platform.server.monitoring import labels
-from engineersofai_platform.server.monitoring.drift_monitor import Recording
-from engineersofai_platform.server.schema.inputs import Refused
+from engineersofai_platform.server.monitoring.drift_monitor import ReplicaMetrics
+from engineersofai_platform.server.schema.inputs import InvalidRequest
 
 
 def test_the_live_accuracy_is_that_of_the_latest_rows_however_classes_are_written():
-    accuracy = labels.Accuracy(Recording(), CollectorRegistry())
+    accuracy = labels.Accuracy(ReplicaMetrics(), CollectorRegistry())
     assert accuracy.add([1, 1, 0, {"label": "yes"}], ["1", True, 1.0, "yes"])["accuracy"] == 0.75
-    measured = accuracy.add([0] * labels.MOST_ROWS, [1] * labels.MOST_ROWS)
-    assert (measured["live_rows"], measured["live_accuracy"]) == (labels.MOST_ROWS, 0.0)
-    with pytest.raises(Refused, match="no accuracy"):
+    measured = accuracy.add([0] * labels.MAX_ROWS, [1] * labels.MAX_ROWS)
+    assert (measured["live_rows"], measured["live_accuracy"]) == (labels.MAX_ROWS, 0.0)
+    with pytest.raises(InvalidRequest, match="no accuracy"):
         accuracy.add([0.37], [0])
 
 
 @pytest.mark.parametrize(
-    ("given", "words"),
+    ("given", "message"),
     [([1], "2 rows and 1 labels"), ([1, None], "None is not a valid label"), (["yes", "no"], "no label is")],
 )
-def test_labels_that_cannot_be_compared_are_refused(given, words):
-    with pytest.raises(Refused, match=words):
+def test_labels_that_cannot_be_compared_are_refused(given, message):
+    with pytest.raises(InvalidRequest, match=message):
         labels.check(given, 2, [0, 1])
 
 
@@ -31,16 +31,16 @@ def test_labels_that_cannot_be_compared_are_refused(given, words):
 def test_one_misspelled_label_rejects_the_request(serve, label):  # noqa: F811
     model, rows, _ = KINDS["sklearn_classifier"][1]()
     url, body = serve(model), {"rows": rows, "labels": [label, "leaves"]}
-    status, response = url.ask(body, "/labels")
+    status, response = url.request(body, "/labels")
     assert status == 400 and f"{label!r} (did you mean 'stays'?)" in response["error"]
-    _, response = url.ask(body, "/labels?new_class=" + label.replace(" ", "+"))
+    _, response = url.request(body, "/labels?new_class=" + label.replace(" ", "+"))
     assert (response["live_rows"], response["live_accuracy"]) == (2, 0.5)
 
 
 def test_without_declared_classes_labels_are_compared_with_the_predictions():
-    accuracy = labels.Accuracy(Recording(), CollectorRegistry())
+    accuracy = labels.Accuracy(ReplicaMetrics(), CollectorRegistry())
     assert accuracy.add([1, False], ["1.0", "FALSE"])["accuracy"] == 1
-    with pytest.raises(Refused, match="did you mean 'spam'"):
+    with pytest.raises(InvalidRequest, match="did you mean 'spam'"):
         accuracy.add(["spam"], ["SPAM"])
     measured = accuracy.add(["spam"], ["spma"])
     assert measured["live_rows"] == 3 and "'spma'" in measured["warnings"][0]

@@ -12,20 +12,20 @@ from concurrent.futures import ThreadPoolExecutor
 
 import numpy
 import pytest
-from serving import PATIENCE_SECONDS
+from serving import TIMEOUT_SECONDS
 from test_frameworks import KINDS, Url, serve  # noqa: F401
 
-from engineersofai_platform.server.answering import Answering
+from engineersofai_platform.server.answering import Predictor
 from engineersofai_platform.server.api import openai
 from engineersofai_platform.server.backends import generation
-from engineersofai_platform.server.backends.detokenizer import Text
+from engineersofai_platform.server.backends.detokenizer import Generation
 from engineersofai_platform.server.backends.truncation import TokenLimit
 from engineersofai_platform.server.model import Model
 
 TEXTS = {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}
 
 
-class Letters:
+class ByteTokenizer:
     """A tokenizer whose tokens are letters, or halves of one."""
 
     chat_template = "messages"
@@ -41,33 +41,35 @@ class Letters:
         return "".join(f"{message['role']}: {message['content']}\n" for message in messages)
 
 
-class Says(generation.Language):
+class FakeGenerator(generation.TextGenerator):
     """Writes always the same, as a network would: one token after the other, until something ends it."""
 
     def __init__(self, text):
         self._model = type("Network", (), {"config": type("Config", (), {"max_position_embeddings": 64})})
-        self._tokenizer, self._says = Letters(), [*text.encode(), 0]
+        self._tokenizer, self._output = ByteTokenizer(), [*text.encode(), 0]
         self._config = type("Config", (), {"eos_token_id": 0})
-        self.writes_together = True
+        self.can_batch = True
         # How many texts were written at once, each time, and what holds that up.
-        self.calls, self.begun, self.goes = [], threading.Event(), threading.Event()
-        self.goes.set()
+        self.calls, self.started, self.gate = [], threading.Event(), threading.Event()
+        self.gate.set()
 
-    def try_together(self):
+    def probe_batching(self):
         pass
 
-    def _generate(self, prompts, most_tokens, options, streamer, is_done):
+    def _generate(self, prompts, max_tokens, options, streamer, is_done):
         self.calls.append(len(prompts))
         self.is_done = is_done
-        self.begun.set()
-        self.goes.wait()
+        self.started.set()
+        self.gate.wait()
         if [ord("!")] in prompts:
             raise ValueError("the model takes no '!'")
         streamer.put(numpy.array(prompts, dtype=object))
         # Each goes on behind what it has said already.
-        said = [max(n for n in range(len(self._says)) if not n or one[-n:] == self._says[:n]) for one in prompts]
-        for step in range(most_tokens):
-            streamer.put(numpy.array([self._says[min(n + step, len(self._says) - 1)] for n in said]))
+        output = [
+            max(n for n in range(len(self._output)) if not n or item[-n:] == self._output[:n]) for item in prompts
+        ]
+        for step in range(max_tokens):
+            streamer.put(numpy.array([self._output[min(n + step, len(self._output) - 1)] for n in output]))
             if all(is_done()):
                 break
         streamer.end()
@@ -81,40 +83,40 @@ def url(monkeypatch):
     def embed(texts):
         return numpy.array([[len(text), 0.5] for text in texts])
 
-    answering = Answering(embed, proposals=[(TEXTS, ["a"])], embed=embed, language=Says("schöne neue Welt"))
-    answering.token_limit = TokenLimit(Letters(), 64)
-    made = Url(None, Model({}, answering, None))
+    predictor = Predictor(embed, candidates=[(TEXTS, ["a"])], embed=embed, language=FakeGenerator("schöne neue Welt"))
+    predictor.token_limit = TokenLimit(ByteTokenizer(), 64)
+    made = Url(None, Model({}, predictor, None))
     yield made
     made.close()
 
 
 def test_embeddings_are_what_the_model_gives(url):
-    status, told = url.ask({"model": "churn", "input": ["abc", "a"]}, "/v1/embeddings")
-    assert status == 200, told
-    assert [one["embedding"] for one in told["data"]] == [[3.0, 0.5], [1.0, 0.5]]
-    assert told["usage"] == {"prompt_tokens": 4, "total_tokens": 4}
-    _, told = url.ask({"input": "abc", "encoding_format": "base64"}, "/v1/embeddings")
-    assert struct.unpack("<2f", base64.b64decode(told["data"][0]["embedding"])) == (3.0, 0.5)
+    status, response = url.request({"model": "churn", "input": ["abc", "a"]}, "/v1/embeddings")
+    assert status == 200, response
+    assert [item["embedding"] for item in response["data"]] == [[3.0, 0.5], [1.0, 0.5]]
+    assert response["usage"] == {"prompt_tokens": 4, "total_tokens": 4}
+    _, response = url.request({"input": "abc", "encoding_format": "base64"}, "/v1/embeddings")
+    assert struct.unpack("<2f", base64.b64decode(response["data"][0]["embedding"])) == (3.0, 0.5)
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", ["sentence_embeddings", "transformers_classes", "transformers_names_in_texts"])
 def test_truncation_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
-    monkeypatch.setattr("engineersofai_platform._errors._said", set())
+    monkeypatch.setattr("engineersofai_platform._errors._reported", set())
     model, _, _, *options = KINDS[name][1]()
     url = serve(model, **(options[0] if options else {}))
     fits, long = "good " * 62, "good " * 62 + "bad"
     message = "text 2 has 65 tokens, but the model's maximum context length is 64 tokens"
-    assert "warnings" not in url.ask([fits])[1]
-    assert message in url.ask([fits, long])[1]["warnings"][0]
+    assert "warnings" not in url.request([fits])[1]
+    assert message in url.request([fits, long])[1]["warnings"][0]
     url.loaded().predict([fits, long])
     assert message in capsys.readouterr().err
     if name == "transformers_classes":
-        assert "did you mean 'likes'" in url.ask({"rows": ["a"], "labels": ["lieks"]}, "/labels")[1]["error"]
+        assert "did you mean 'likes'" in url.request({"rows": ["a"], "labels": ["lieks"]}, "/labels")[1]["error"]
     if name == "sentence_embeddings":
-        status, response = url.ask({"input": [fits, long]}, "/v1/embeddings")
+        status, response = url.request({"input": [fits, long]}, "/v1/embeddings")
         assert status == 400 and message in response["error"]["message"]
-        _, response = url.ask({"input": [fits, long], "truncate_prompt_tokens": -1}, "/v1/embeddings")
+        _, response = url.request({"input": [fits, long], "truncate_prompt_tokens": -1}, "/v1/embeddings")
         assert response["usage"]["total_tokens"] == 128
         assert response["data"][0]["embedding"] == pytest.approx(response["data"][1]["embedding"], abs=1e-5)
 
@@ -129,11 +131,11 @@ def test_truncation_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
     ],
 )
 def test_a_completion_ends_where_it_should_also_piece_by_piece(url, body, text, reason, tokens):
-    status, told = url.ask(body, "/v1/completions")
-    assert status == 200, told
-    (choice,) = told["choices"]
+    status, response = url.request(body, "/v1/completions")
+    assert status == 200, response
+    (choice,) = response["choices"]
     assert (choice["text"], choice["finish_reason"]) == (text, reason)
-    assert told["usage"]["completion_tokens"] == tokens
+    assert response["usage"]["completion_tokens"] == tokens
     events = streamed(url, "/v1/completions", body)
     assert "".join(event["choices"][0]["text"] for event in events) == text
     assert events[-1]["choices"][0]["finish_reason"] == reason
@@ -152,59 +154,59 @@ def streamed(url, path, body):
 
 def test_a_chat_has_roles(url):
     messages = [{"role": "user", "content": [{"type": "text", "text": "hello"}]}]
-    _, told = url.ask({"messages": messages}, "/v1/chat/completions")
-    assert told["choices"][0]["message"] == {"role": "assistant", "content": "schöne neue Welt"}
-    assert told["usage"]["prompt_tokens"] == len("user: hello\n")
+    _, response = url.request({"messages": messages}, "/v1/chat/completions")
+    assert response["choices"][0]["message"] == {"role": "assistant", "content": "schöne neue Welt"}
+    assert response["usage"]["prompt_tokens"] == len("user: hello\n")
     first, *others = streamed(url, "/v1/chat/completions", {"messages": messages})
     assert first["choices"][0]["delta"]["role"] == "assistant"
-    assert "".join(one["choices"][0]["delta"].get("content", "") for one in others) == "schöne neue Welt"
+    assert "".join(item["choices"][0]["delta"].get("content", "") for item in others) == "schöne neue Welt"
 
 
 def test_a_model_is_found_by_its_name_and_a_stream_is_never_silent(url, monkeypatch):
-    assert url.ask(b"", "/v1/models/churn", "GET")[1]["id"] == "churn"
-    assert url.ask(b"", "/v1/models/gpt", "GET")[0] == 404
-    monkeypatch.setattr(openai, "SILENCE_SECONDS", 0.01)
-    says = url.serving.model.answering.language
-    says.goes.clear()
+    assert url.request(b"", "/v1/models/churn", "GET")[1]["id"] == "churn"
+    assert url.request(b"", "/v1/models/gpt", "GET")[0] == 404
+    monkeypatch.setattr(openai, "KEEP_ALIVE_SECONDS", 0.01)
+    generator = url.serving.model.predictor.language
+    generator.gate.clear()
     connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
     connection.request("POST", "/v1/completions", json.dumps({"prompt": "o", "stream": True}))
     answer = connection.getresponse()
     # Before the model has said a word.
     assert answer.readline() == b": still writing\n"
-    says.goes.set()
+    generator.gate.set()
     assert answer.read().endswith(b"data: [DONE]\n\n")
 
 
 def test_nothing_is_written_on_for_somebody_who_has_gone(url):
-    says = url.serving.model.answering.language
-    says.goes.clear()
+    generator = url.serving.model.predictor.language
+    generator.gate.clear()
     connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
     connection.request("POST", "/v1/completions", json.dumps({"prompt": "o", "max_tokens": 60}))
-    says.begun.wait()
-    assert says.is_done() == [False]
+    generator.started.wait()
+    assert generator.is_done() == [False]
     connection.close()
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while says.is_done() == [False] and time.monotonic() < deadline:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while generator.is_done() == [False] and time.monotonic() < deadline:
         time.sleep(0.001)
-    assert says.is_done() == [True]
-    says.goes.set()
+    assert generator.is_done() == [True]
+    generator.gate.set()
 
 
-def asked_while_one_is_written(url, monkeypatch, bodies):
+def request_during_generation(url, monkeypatch, bodies):
     """The answers, and the limits of the requests in the order in which they were answered."""
-    says, calls, order = url.serving.model.answering.language, url.serving.calls, []
-    monkeypatch.setattr(generation, "WRITING_PER_READING", 0)
-    hand_back = calls._hand_back
-    monkeypatch.setattr(calls, "_hand_back", lambda one: (order.append(one[0].part[0].most_tokens), hand_back(one)))
-    says.goes.clear()
+    generator, calls, order = url.serving.model.predictor.language, url.serving.calls, []
+    monkeypatch.setattr(generation, "DECODE_TO_PREFILL_RATIO", 0)
+    complete = calls._complete
+    monkeypatch.setattr(calls, "_complete", lambda item: (order.append(item[0].part[0].max_tokens), complete(item)))
+    generator.gate.clear()
     with ThreadPoolExecutor(len(bodies)) as callers:
-        answers = [callers.submit(url.ask, bodies[0], "/v1/completions")]
-        says.begun.wait()
-        for place, body in enumerate(bodies[1:], 1):
-            answers.append(callers.submit(url.ask, body, "/v1/completions"))
-            while len(calls._waiting) < place:
+        answers = [callers.submit(url.request, bodies[0], "/v1/completions")]
+        generator.started.wait()
+        for index, body in enumerate(bodies[1:], 1):
+            answers.append(callers.submit(url.request, body, "/v1/completions"))
+            while len(calls._waiting) < index:
                 time.sleep(0.001)
-        says.goes.set()
+        generator.gate.set()
         return [answer.result()[1] for answer in answers], order
 
 
@@ -212,27 +214,27 @@ def test_texts_join_one_that_is_under_way_and_each_is_answered_when_it_ends(url,
     # The last but one has other settings, and the last may not pass it.
     bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
     bodies += [{"prompt": "o", "max_tokens": 7, "temperature": 0}, {"prompt": "o", "max_tokens": 2}]
-    answers, order = asked_while_one_is_written(url, monkeypatch, bodies)
-    told = [answer["choices"][0] for answer in answers]
-    assert [one["text"] for one in told] == ["schöne neue Welt", "schö", "sch", "schöne", "sc"]
-    assert [one["finish_reason"] for one in told] == ["stop", "length", "length", "length", "length"]
+    answers, order = request_during_generation(url, monkeypatch, bodies)
+    response = [answer["choices"][0] for answer in answers]
+    assert [item["text"] for item in response] == ["schöne neue Welt", "schö", "sch", "schöne", "sc"]
+    assert [item["finish_reason"] for item in response] == ["stop", "length", "length", "length", "length"]
     assert order == [3, 5, 18, 7, 2]
-    assert url.serving.model.answering.language.calls == [1, 3, 1, 1]
+    assert url.serving.model.predictor.language.calls == [1, 3, 1, 1]
 
 
 def test_a_text_that_the_model_does_not_take_fails_alone(url, monkeypatch):
     bodies = [{"prompt": "o", "max_tokens": 18}, {"prompt": "!", "max_tokens": 5}]
-    (begun, refused), _ = asked_while_one_is_written(url, monkeypatch, bodies)
-    assert begun["choices"][0]["text"] == "schöne neue Welt"
-    assert "takes no '!'" in json.dumps(refused)
+    (started, rejected), _ = request_during_generation(url, monkeypatch, bodies)
+    assert started["choices"][0]["text"] == "schöne neue Welt"
+    assert "takes no '!'" in json.dumps(rejected)
 
 
 def test_nothing_joins_a_call_whose_settings_count_from_its_beginning(url, monkeypatch):
-    says = url.serving.model.answering.language
-    says._config.min_new_tokens = 2
+    generator = url.serving.model.predictor.language
+    generator._config.min_new_tokens = 2
     bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
-    _, order = asked_while_one_is_written(url, monkeypatch, bodies)
-    assert (order, says.calls) == ([18, 3, 5], [1, 2])
+    _, order = request_during_generation(url, monkeypatch, bodies)
+    assert (order, generator.calls) == ([18, 3, 5], [1, 2])
 
 
 @pytest.mark.parametrize(
@@ -247,17 +249,18 @@ def test_nothing_joins_a_call_whose_settings_count_from_its_beginning(url, monke
 )
 def test_texts_written_at_once_need_no_more_memory_than_one(lengths, limits, fits):
     first, *others = (
-        Text([1] * length, limit, [], lambda text: None, threading.Event()) for length, limit in zip(lengths, limits)
+        Generation([1] * length, limit, [], lambda text: None, threading.Event())
+        for length, limit in zip(lengths, limits)
     )
-    says = Says("a")
-    assert says.can_join([first], others) == fits
+    generator = FakeGenerator("a")
+    assert generator.can_join([first], others) == fits
     # Where words that were there already are avoided, none may be added to a prompt.
-    says._config.repetition_penalty = 1.1
-    assert says.can_join([first], others) == (fits and len(set(lengths)) == 1)
+    generator._config.repetition_penalty = 1.1
+    assert generator.can_join([first], others) == (fits and len(set(lengths)) == 1)
 
 
 @pytest.mark.parametrize(
-    ("path", "body", "status", "words"),
+    ("path", "body", "status", "message"),
     [
         ("/v1/embeddings", {"input": 7}, 400, "input must be text or a list of texts"),
         ("/v1/embeddings", {"input": "a", "dimensions": 5}, 400, "dimensions is not supported here"),
@@ -269,9 +272,9 @@ def test_texts_written_at_once_need_no_more_memory_than_one(lengths, limits, fit
         ("/v1/chat/completions", {"messages": [], "tools": [{}]}, 400, "tools is not supported here"),
     ],
 )
-def test_what_it_cannot_do_is_refused(url, path, body, status, words):
-    given, told = url.ask(body, path)
-    assert given == status and words in told["error"]["message"], told
+def test_what_it_cannot_do_is_refused(url, path, body, status, message):
+    given, response = url.request(body, path)
+    assert given == status and message in response["error"]["message"], response
 
 
 @pytest.mark.system
@@ -285,23 +288,23 @@ def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
         # use: it is also passed to `generate`, which rejects it.
         pipeline._preprocess_params["add_special_tokens"] = True
         wanted = [pipeline(prompt)]
-    assert url.serving.model.most_rows_together > 1
-    status, told = url.ask({"prompt": prompt, "max_tokens": 4, "temperature": 0}, "/v1/completions")
-    assert status == 200, told
+    assert url.serving.model.max_batch_rows > 1
+    status, response = url.request({"prompt": prompt, "max_tokens": 4, "temperature": 0}, "/v1/completions")
+    assert status == 200, response
     # The pipeline forgets the space between the two, from its fifth release on.
-    written = prompt + told["choices"][0]["text"]
+    written = prompt + response["choices"][0]["text"]
     assert written.replace(" ", "") == wanted[0][0]["generated_text"].replace(" ", "")
 
 
 @pytest.mark.system
 def test_a_network_writes_the_same_when_another_text_joins(serve, monkeypatch):  # noqa: F811
     pipeline, (prompt, *_), _ = KINDS["transformers_generator"][1]()
-    network = serve(pipeline).serving.model.answering.language
-    monkeypatch.setattr(generation, "WRITING_PER_READING", 0)
+    network = serve(pipeline).serving.model.predictor.language
+    monkeypatch.setattr(generation, "DECODE_TO_PREFILL_RATIO", 0)
 
     def texts():
         prompts = (network.tokens_of(prompt), network.tokens_of(prompt)[:1])
-        return [Text(one, 4, [], lambda piece: None, threading.Event()) for one in prompts]
+        return [Generation(item, 4, [], lambda piece: None, threading.Event()) for item in prompts]
 
     alone, (first, late) = texts(), texts()
     for text in alone:

@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pandas
 import pytest
 from conftest import PACKAGE, needing
-from serving import Server, laid_out, registered
+from serving import Server, assemble_model_folder, registered
 from sklearn.linear_model import LogisticRegression
 
 from engineersofai_platform import PlatformError
@@ -45,8 +45,8 @@ def test_rows_columns_and_tensors_are_answered_alike(churn):
         {"columns": {"age": [25, 65], "spent": [2.0, 9.5]}},
     ]
     for body in bodies:
-        status, answer, _ = churn.ask("/predict", body)
-        assert (status, answer) == (200, {"predictions": expected, "model": "churn", "version": "3"})
+        status, response, _ = churn.request("/predict", body)
+        assert (status, response) == (200, {"predictions": expected, "model": "churn", "version": "3"})
     request = {
         "id": "a",
         "inputs": [
@@ -55,14 +55,14 @@ def test_rows_columns_and_tensors_are_answered_alike(churn):
         ],
     }
     for path in ("/v2/models/churn/infer", "/v2/models/churn/versions/3/infer"):
-        status, answer, _ = churn.ask(path, request)
-        assert status == 200, answer
-        assert answer["id"] == "a" and answer["model_version"] == "3"
-        assert answer["outputs"] == [{"name": "output", "shape": [2], "datatype": "BYTES", "data": expected}]
+        status, response, _ = churn.request(path, request)
+        assert status == 200, response
+        assert response["id"] == "a" and response["model_version"] == "3"
+        assert response["outputs"] == [{"name": "output", "shape": [2], "datatype": "BYTES", "data": expected}]
 
 
 @pytest.mark.parametrize(
-    ("body", "words"),
+    ("body", "message"),
     [
         (b"{", "the body is not JSON"),
         (b"[" * 100_000, "the body is not JSON"),
@@ -80,26 +80,26 @@ def test_rows_columns_and_tensors_are_answered_alike(churn):
         ([7], "row 1 is a number; give an object or a list with age, spent"),
     ],
 )
-def test_an_input_that_does_not_fit_is_refused_with_what_is_allowed(churn, body, words):
-    status, answer, _ = churn.ask("/predict", body)
-    assert status == 400, answer
-    assert words in answer["error"]
+def test_an_input_that_does_not_fit_is_refused_with_what_is_allowed(churn, body, message):
+    status, response, _ = churn.request("/predict", body)
+    assert status == 400, response
+    assert message in response["error"]
 
 
 def test_a_classifier_tells_probabilities_beside_its_labels(churn):
-    _, answer, _ = churn.ask("/predict?probabilities=true", [[25, 2.0], [65, 9.5]])
-    assert answer["predictions"] == ["stays", "leaves"] and answer["classes"] == ["leaves", "stays"]
-    for label, shares in zip(answer["predictions"], answer["probabilities"]):
-        assert sum(shares) == pytest.approx(1) and answer["classes"][shares.index(max(shares))] == label
+    _, reply, _ = churn.request("/predict?probabilities=true", [[25, 2.0], [65, 9.5]])
+    assert reply["predictions"] == ["stays", "leaves"] and reply["classes"] == ["leaves", "stays"]
+    for label, shares in zip(reply["predictions"], reply["probabilities"]):
+        assert sum(shares) == pytest.approx(1) and reply["classes"][shares.index(max(shares))] == label
     request = {"inputs": [{"name": "rows", "shape": [1, 2], "datatype": "FP64", "data": [25, 2.0]}]}
     request["outputs"] = [{"name": "predict"}, {"name": "predict_proba"}]
-    _, told, _ = churn.ask("/v2/models/churn/infer", request)
-    assert [one["name"] for one in told["outputs"]] == ["predict", "predict_proba"]
-    assert told["outputs"][1]["shape"] == [1, 2]
-    assert told["outputs"][1]["data"] == pytest.approx(answer["probabilities"][0])
+    _, response, _ = churn.request("/v2/models/churn/infer", request)
+    assert [item["name"] for item in response["outputs"]] == ["predict", "predict_proba"]
+    assert response["outputs"][1]["shape"] == [1, 2]
+    assert response["outputs"][1]["data"] == pytest.approx(reply["probabilities"][0])
     request["outputs"] = [{"name": "explain"}]
-    status, told, _ = churn.ask("/v2/models/churn/infer", request)
-    assert status == 400 and "the model has no output 'explain'; expected one of output, predict" in told["error"]
+    status, response, _ = churn.request("/v2/models/churn/infer", request)
+    assert status == 400 and "the model has no output 'explain'; expected one of output, predict" in response["error"]
 
 
 def test_data_may_follow_the_json_as_they_lie_in_memory(churn):
@@ -108,27 +108,27 @@ def test_data_may_follow_the_json_as_they_lie_in_memory(churn):
     tensor = {"name": "rows", "shape": [2, 2], "datatype": "FP64", "parameters": {"binary_data_size": len(data)}}
     head = json.dumps({"inputs": [tensor], "parameters": {"binary_data_output": True}}).encode()
 
-    def ask(body, length):
+    def request(body, length):
         connection = http.client.HTTPConnection("localhost")
         connection.sock = churn.connect()
         headers = {"Inference-Header-Content-Length": str(length)}
         connection.request("POST", "/v2/models/churn/infer", body, headers)
-        answer = connection.getresponse()
-        return answer, answer.read()
+        response = connection.getresponse()
+        return response, response.read()
 
-    answer, content = ask(head + data, len(head))
-    assert answer.status == 200, content
-    length = int(answer.headers["inference-header-content-length"])
+    response, content = request(head + data, len(head))
+    assert response.status == 200, content
+    length = int(response.headers["inference-header-content-length"])
     (output,) = json.loads(content[:length])["outputs"]
     assert output["datatype"] == "BYTES" and output["parameters"] == {"binary_data_size": len(content) - length}
     assert content[length:] == b"\5\0\0\0stays\6\0\0\0leaves"
-    for body, length, words in [
+    for body, length, message in [
         (head + data, len(head) + len(data) + 1, "the body has"),
         (head + data[:-8], len(head), "binary_data_size is 32; 24 bytes follow"),
         (head + data + b"x", len(head), "1 bytes follow the JSON that no input"),
     ]:
-        answer, content = ask(body, length)
-        assert answer.status == 400 and words in content.decode()
+        response, content = request(body, length)
+        assert response.status == 400 and message in content.decode()
 
 
 def test_a_packed_body_is_unpacked_within_the_limit(churn):
@@ -139,16 +139,16 @@ def test_a_packed_body_is_unpacked_within_the_limit(churn):
         (zlib.compress(body), "deflate"),
         (zlib.compress(gzip.compress(body)), "gzip, deflate"),
     ]:
-        status, answer, _ = churn.ask("/predict", packed, {"Content-Encoding": encoding})
-        assert (status, answer["predictions"]) == (200, ["stays"])
-    for packed, encoding, status, words in [
+        status, response, _ = churn.request("/predict", packed, {"Content-Encoding": encoding})
+        assert (status, response["predictions"]) == (200, ["stays"])
+    for packed, encoding, status, message in [
         (gzip.compress(b" " * (64 << 20)), "gzip", 413, "larger than 1 MiB"),
         (gzip.compress(body)[:-9], "gzip", 400, "the gzip body is truncated"),
         (body, "gzip", 400, "the body is not valid gzip"),
         (body, "br", 415, "expected gzip, deflate or identity"),
     ]:
-        given, answer, _ = churn.ask("/predict", packed, {"Content-Encoding": encoding})
-        assert given == status and words in answer["error"], answer
+        given, response, _ = churn.request("/predict", packed, {"Content-Encoding": encoding})
+        assert given == status and message in response["error"], response
 
 
 def test_columns_of_tensors_may_have_a_second_axis(churn):
@@ -156,12 +156,12 @@ def test_columns_of_tensors_may_have_a_second_axis(churn):
         {"name": "age", "shape": [2, 1], "datatype": "INT64", "data": [25, 65]},
         {"name": "spent", "shape": [2, 1], "datatype": "FP64", "data": [[2.0], [9.5]]},
     ]
-    status, answer, _ = churn.ask("/v2/models/churn/infer", {"inputs": inputs})
-    assert status == 200 and answer["outputs"][0]["data"] == ["stays", "leaves"]
+    status, response, _ = churn.request("/v2/models/churn/infer", {"inputs": inputs})
+    assert status == 200 and response["outputs"][0]["data"] == ["stays", "leaves"]
 
 
 def test_tensors_that_lie_about_their_shape_are_refused(churn):
-    for tensor, words in [
+    for tensor, message in [
         ({"name": "age", "shape": [3], "datatype": "INT64", "data": [1]}, "holds 3"),
         ({"name": "age", "shape": [-1], "datatype": "INT64", "data": [1]}, "must be a list of 1 to 32 sizes above 0"),
         ({"name": "age", "shape": [10**9, 0], "datatype": "INT64", "data": []}, "sizes above 0"),
@@ -170,39 +170,41 @@ def test_tensors_that_lie_about_their_shape_are_refused(churn):
         ({"name": "age", "shape": [1], "datatype": "FP8", "data": [1]}, "datatype 'FP8' is unknown"),
         ({"name": "age"}, "each input needs name, shape, datatype and data"),
     ]:
-        status, answer, _ = churn.ask("/v2/models/churn/infer", {"inputs": [tensor]})
-        assert status == 400 and words in answer["error"], answer
-    assert churn.ask("/v2/models/other/infer", {"inputs": []})[0] == 404
+        status, response, _ = churn.request("/v2/models/churn/infer", {"inputs": [tensor]})
+        assert status == 400 and message in response["error"], response
+    assert churn.request("/v2/models/other/infer", {"inputs": []})[0] == 404
 
 
 def test_what_it_says_of_itself_follows_the_signature(churn):
-    _, metadata, _ = churn.ask("/v2/models/churn")
+    _, metadata, _ = churn.request("/v2/models/churn")
     assert metadata["inputs"] == [
         {"name": "age", "datatype": "INT64", "shape": [-1]},
         {"name": "spent", "datatype": "FP64", "shape": [-1]},
     ]
-    _, document, _ = churn.ask("/openapi.json")
-    taken = document["paths"]["/predict"]["post"]["requestBody"]["content"]["application/json"]
-    assert taken["schema"]["oneOf"][0]["items"]["properties"] == {
+    _, document, _ = churn.request("/openapi.json")
+    request_body = document["paths"]["/predict"]["post"]["requestBody"]["content"]["application/json"]
+    assert request_body["schema"]["oneOf"][0]["items"]["properties"] == {
         "age": {"type": "integer"},
         "spent": {"type": "number"},
     }
     # Callers see the gateway, which has the model below its name.
     seen = {"X-Forwarded-Host": "models.example:7480", "X-Forwarded-Proto": "https"}
-    assert churn.ask("/openapi.json", headers=seen)[1]["servers"] == [{"url": "https://models.example:7480/churn/v3"}]
+    assert churn.request("/openapi.json", headers=seen)[1]["servers"] == [
+        {"url": "https://models.example:7480/churn/v3"}
+    ]
     assert document["servers"][0]["url"].startswith("http://localhost")
     # What it shows as an example is answered.
-    assert churn.ask("/predict", taken["example"])[0] == 200
+    assert churn.request("/predict", request_body["example"])[0] == 200
 
 
 def test_requests_are_counted_and_named(churn):
-    _, _, headers = churn.ask("/predict", [[25, 2.0]], {"X-Request-Id": "req-7"})
+    _, _, headers = churn.request("/predict", [[25, 2.0]], {"X-Request-Id": "req-7"})
     assert headers["x-request-id"] == "req-7"
-    _, _, headers = churn.ask("/predict", [[25, 2.0]], {"X-Request-Id": "a b"})
+    _, _, headers = churn.request("/predict", [[25, 2.0]], {"X-Request-Id": "a b"})
     assert len(headers["x-request-id"]) == 32
-    status, answer, _ = churn.ask("/predict", b" " * (2 << 20))
-    assert status == 413 and "larger than 1 MiB" in answer["error"]
-    _, metrics, _ = churn.ask("/metrics")
+    status, response, _ = churn.request("/predict", b" " * (2 << 20))
+    assert status == 413 and "larger than 1 MiB" in response["error"]
+    _, metrics, _ = churn.request("/metrics")
     assert 'platform_server_requests_total{route="/predict",status="413"}' in metrics
 
 
@@ -238,7 +240,7 @@ def test_an_example_of_any_kind_comes_back_as_it_was():
     [("int64", [[1.5]]), ("uint8", [[300]]), ("bool", [["no"]]), ("float32", [["1"]]), ("int64", [[10**30]])],
 )
 def test_no_value_is_rounded_wrapped_or_guessed(dtype, rows):
-    with pytest.raises(inputs.Refused):
+    with pytest.raises(inputs.InvalidRequest):
         inputs.arrange(rows, {"kind": "tensor", "dtype": dtype, "shape": [-1, 1]})
 
 
@@ -293,11 +295,11 @@ def test_each_framework_answers_as_the_model_did(tmp_path, framework):
     made = {"rows": [[0.0, 1.0], [2.0, 3.0]]}
     exec(build, made)
     server = Server(registered(tmp_path, made["model"], example=made["rows"])).wait_until(200)
-    status, answer, _ = server.ask("/predict", made["rows"])
+    status, reply, _ = server.request("/predict", made["rows"])
     server.process.terminate()
-    assert status == 200, answer
-    told = answer["predictions"]
-    assert [row["label"] for row in told] == expected if framework == "transformers" else told == expected
+    assert status == 200, reply
+    response = reply["predictions"]
+    assert [row["label"] for row in response] == expected if framework == "transformers" else response == expected
 
 
 @pytest.mark.filterwarnings("ignore:'torch.load' received a zip file")
@@ -356,16 +358,16 @@ def doubles(tmp_path):
         text=True,
         check=True,
     )
-    return laid_out(tmp_path, json.loads(saved.stdout))
+    return assemble_model_folder(tmp_path, json.loads(saved.stdout))
 
 
 def test_a_class_of_the_training_script_is_found_without_training_again(doubles):
     server = Server(doubles).wait_until(200)
-    assert server.ask("/predict", [[3], [4]])[1]["predictions"] == [6, 8]
-    status, answer, _ = server.ask("/predict", [[-1]])
+    assert server.request("/predict", [[3], [4]])[1]["predictions"] == [6, 8]
+    status, response, _ = server.request("/predict", [[-1]])
     assert status == 500
-    assert answer["error"] == "the model failed on this input: ValueError: no number below nought"
-    assert server.ask("/predict", [[5]])[1]["predictions"] == [10], "it goes on"
+    assert response["error"] == "the model failed on this input: ValueError: no number below nought"
+    assert server.request("/predict", [[5]])[1]["predictions"] == [10], "it goes on"
     server.process.terminate()
     assert server.end()[0] == 0
 
@@ -376,22 +378,22 @@ def test_on_a_socket_nobody_but_its_user_asks_and_what_a_dead_server_left_is_rep
         dead.bind(str(path))
     server = Server(doubles, "--socket", str(path)).wait_until(200)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert server.ask("/predict", [[3]])[1]["predictions"] == [6]
-    code, said = Server(doubles, "--socket", str(path)).end()
-    assert code == 1 and f"another process is listening on {path}" in said
+    assert server.request("/predict", [[3]])[1]["predictions"] == [6]
+    code, output = Server(doubles, "--socket", str(path)).end()
+    assert code == 1 and f"another process is listening on {path}" in output
     server.process.terminate()
     assert server.end()[0] == 0
 
 
 def test_what_cannot_be_a_socket_is_refused_with_the_reason(doubles, tmp_path):
     (tmp_path / "notes").write_text("kept")
-    for path, words in [
+    for path, message in [
         (tmp_path / "notes", "exists and is not a socket"),
         (tmp_path / "gone" / "serve", "cannot listen on"),
         (tmp_path / ("s" * 108), "expected at most 107"),
     ]:
-        code, said = Server(doubles, "--socket", str(path)).end()
-        assert code == 1 and words in said
+        code, output = Server(doubles, "--socket", str(path)).end()
+        assert code == 1 and message in output
     assert (tmp_path / "notes").read_text() == "kept"
 
 
@@ -400,21 +402,21 @@ def test_on_the_socket_of_the_platform_it_drains_until_the_gateway_knows(doubles
     server.process.terminate()
     server.wait_until(503)
     # It has begun nothing and says so: another replica may be asked.
-    assert server.ask("/v2/health/ready")[2]["retry-after"] == "1"
-    assert server.ask("/predict", [[3]])[1]["predictions"] == [6], "whoever does not know yet is answered"
+    assert server.request("/v2/health/ready")[2]["retry-after"] == "1"
+    assert server.request("/predict", [[3]])[1]["predictions"] == [6], "whoever does not know yet is answered"
     server.process.terminate()
     assert server.end()[0] == 0
 
 
 def test_the_example_of_the_registration_is_answered_when_asked(doubles, churn):
-    status, answer, _ = churn.ask("/example", method="POST")
-    assert (status, answer["predictions"]) == (200, ["stays", "stays", "leaves", "leaves"])
+    status, response, _ = churn.request("/example", method="POST")
+    assert (status, response["predictions"]) == (200, ["stays", "stays", "leaves", "leaves"])
     manifest = json.loads((doubles / "manifest.json").read_text())
     (doubles / "manifest.json").write_text(json.dumps({**manifest, "example": None, "signature": None}))
     # Whoever imports a model puts its example beside it.
     (doubles / "example.json").write_text("[[4.0]]")
     server = Server(doubles).wait_until(200)
-    assert server.ask("/example", method="POST")[1]["predictions"] == [8.0]
+    assert server.request("/example", method="POST")[1]["predictions"] == [8.0]
     server.process.terminate()
     server.end()
 
@@ -422,13 +424,13 @@ def test_the_example_of_the_registration_is_answered_when_asked(doubles, churn):
 def test_a_server_that_stops_answers_what_has_begun_and_says_that_it_wants_no_more(doubles):
     server = Server(doubles, "--drain-seconds", "1").wait_until(200)
     with ThreadPoolExecutor() as pool:
-        slow = pool.submit(server.ask, "/predict", [[1500]])
+        slow = pool.submit(server.request, "/predict", [[1500]])
         # This question is one, and the slow one another.
-        while "platform_server_requests_in_flight 2.0" not in server.ask("/metrics")[1]:
+        while "platform_server_requests_in_flight 2.0" not in server.request("/metrics")[1]:
             assert not slow.done()
         server.process.send_signal(signal.SIGTERM)
         server.wait_until(503)
-        assert server.ask("/v2/health/live")[0] == 200
+        assert server.request("/v2/health/live")[0] == 200
         assert slow.result()[1]["predictions"] == [3000]
     assert server.end()[0] == 0
 
@@ -436,8 +438,8 @@ def test_a_server_that_stops_answers_what_has_begun_and_says_that_it_wants_no_mo
 def test_a_prediction_that_never_ends_does_not_keep_the_process(doubles):
     server = Server(doubles).wait_until(200)
     with ThreadPoolExecutor() as pool:
-        hangs = pool.submit(server.ask, "/predict", [[3_600_000]])
-        while "platform_server_requests_in_flight 2.0" not in server.ask("/metrics")[1]:
+        hangs = pool.submit(server.request, "/predict", [[3_600_000]])
+        while "platform_server_requests_in_flight 2.0" not in server.request("/metrics")[1]:
             assert not hangs.done()
         server.process.terminate()
         server.wait_until_closed()
@@ -448,27 +450,27 @@ def test_a_prediction_that_never_ends_does_not_keep_the_process(doubles):
 
 def test_a_model_that_cannot_answer_its_own_example_never_becomes_ready(doubles):
     (doubles / "example.json").write_text("[[-1]]")
-    code, said = Server(doubles).end()
+    code, output = Server(doubles).end()
     assert code == 1
-    assert "the model cannot be loaded: ValueError: no number below nought" in said
+    assert "the model cannot be loaded: ValueError: no number below nought" in output
 
 
 @pytest.mark.parametrize(
-    ("code", "told"),
+    ("code", "response"),
     [
         ("import threading\nthreading.Event().wait()", "the model was not ready within 1 s"),
         # Native code that never returns and lets no other thread run.
         ("import re\nre.match('(a+)+$', 'a' * 64 + 'b')", "Timeout"),
     ],
 )
-def test_a_server_whose_model_never_becomes_ready_ends_and_shows_where_it_hangs(tmp_path, code, told):
+def test_a_server_whose_model_never_becomes_ready_ends_and_shows_where_it_hangs(tmp_path, code, response):
     (tmp_path / "served.py").write_text(code)
     (tmp_path / "model.pkl").write_bytes(b"cserved\nModel\n)R.")
     sources = [{"module": "served", "path": "served.py"}]
     manifest = {"format": "pickle", "path": "model.pkl", "sources": sources, "ready_within_seconds": 1}
     (tmp_path / "manifest.json").write_text(json.dumps(manifest))
-    code, said = Server(tmp_path).end()
-    assert code == 1 and told in said and "served.py" in said, said
+    code, output = Server(tmp_path).end()
+    assert code == 1 and response in output and "served.py" in output, output
 
 
 @pytest.mark.parametrize("path", ["../../etc/passwd", "/etc/passwd", "link", 7, "a\0b"])
@@ -490,6 +492,6 @@ def test_a_folder_of_weights_with_a_link_out_of_it_is_refused(tmp_path):
 
 
 def test_a_folder_without_a_model_is_refused_with_what_to_give(tmp_path):
-    code, said = Server(tmp_path).end()
+    code, output = Server(tmp_path).end()
     assert code == 1
-    assert "--model-path takes the folder of a registered model" in said
+    assert "--model-path takes the folder of a registered model" in output

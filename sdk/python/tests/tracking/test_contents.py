@@ -8,7 +8,7 @@ import json
 from PIL import Image
 
 
-def kept(store):
+def artifacts(store):
     return {record["path"]: store.blobs[record["sha256"]] for record in store.records(kind="artifact")}
 
 
@@ -31,7 +31,7 @@ def test_text_tables_and_dictionaries_are_kept_as_files(script, store, online):
         """,
         **online,
     )
-    files = kept(store)
+    files = artifacts(store)
     assert files.pop("report.txt").decode() == "grün"
     assert json.loads(files.pop("config.json")) == {"layers": [1, 2], "rate": "inf"}
     assert json.loads(files.pop("words.json")) == {
@@ -39,14 +39,14 @@ def test_text_tables_and_dictionaries_are_kept_as_files(script, store, online):
         "data": [["a", 1, None], ["b", None, None]],
     }
     assert files == {"words.csv": b"word,count\na,1\nb,2\n"}
-    told = [
+    message = [
         "log_dict skipped 'config.yaml': YAML needs PyYAML: pip install pyyaml, or give a name that ends with .json",
         "log_table skipped 'uneven.json': the columns must be lists of equal length",
         "log_text skipped '../up.txt': artifact name '../up.txt' is outside the run's folder",
         "log_figure skipped 'number.png': int is not a figure",
         "log_image skipped 'gone.png': no file 'gone.png' in ",
     ]
-    assert all(err.count(line) == 1 for line in told), err
+    assert all(err.count(line) == 1 for line in message), err
 
 
 def test_arrays_are_pictures_also_without_a_library_for_them(script, store, online):
@@ -64,11 +64,11 @@ def test_arrays_are_pictures_also_without_a_library_for_them(script, store, onli
         """,
         **online,
     )
-    pictures = {path: Image.open(io.BytesIO(content)) for path, content in kept(store).items()}
-    assert sorted(pictures) == ["channels-first.png", "colour/000007.png", "grey.png"]
-    assert pictures["grey.png"].tobytes() == bytes([0, 255, 255])
-    assert pictures["colour/000007.png"].tobytes() == bytes([255, 128, 0])
-    assert pictures["channels-first.png"].size == (9, 5)
+    images = {path: Image.open(io.BytesIO(content)) for path, content in artifacts(store).items()}
+    assert sorted(images) == ["channels-first.png", "colour/000007.png", "grey.png"]
+    assert images["grey.png"].tobytes() == bytes([0, 255, 255])
+    assert images["colour/000007.png"].tobytes() == bytes([255, 128, 0])
+    assert images["channels-first.png"].size == (9, 5)
 
 
 def test_pictures_figures_and_data_frames_write_themselves(script, store, online):
@@ -103,7 +103,7 @@ def test_pictures_figures_and_data_frames_write_themselves(script, store, online
         """,
         **online,
     )
-    files = kept(store)
+    files = artifacts(store)
     assert files.pop("made.jpg").startswith(b"\xff\xd8")
     assert json.loads(files.pop("days.json")) == {"columns": ["day", "n"], "data": [["2026-01-02 00:00:00", None]]}
     assert files == {"loss.svg": b"svg", "loss.png": b"png", "plot.json": b"{}"}

@@ -28,7 +28,7 @@ def test_points_arrive_once_in_order_and_the_spool_is_empty_afterwards(script, s
     assert script.leftovers() == [] and err == ""
 
 
-@pytest.mark.parametrize("fault", ["drop_answers", "cut_before", "fail"])
+@pytest.mark.parametrize("fault", ["drop_responses", "cut_before", "fail"])
 def test_an_answer_that_is_dropped_or_refused_doubles_and_loses_nothing(script, store, online, fault):
     setattr(store, fault, 3)
     script(POINTS.format(count=5000), PLATFORM_DRAIN_SECONDS=20, **online)
@@ -39,7 +39,7 @@ def test_an_answer_that_is_dropped_or_refused_doubles_and_loses_nothing(script, 
 
 
 def test_a_version_whose_answer_was_dropped_is_asked_for(script, store, online):
-    store.drop_answers = 1
+    store.drop_responses = 1
     out, _ = script(
         """
         with platform.training_run() as run:
@@ -175,8 +175,8 @@ def test_a_bad_record_is_answered_and_does_not_block_those_behind_it(script, sto
     lines = segment.read_bytes().splitlines(keepends=True)
     lines[1:1] = [b'{"s":2,"k":"strange"}\n']
     lines = [
-        line.replace(b'{"s":%d,' % place, b'{"s":%d,' % (place + 1)) if place > 1 else line
-        for place, line in enumerate(lines)
+        line.replace(b'{"s":%d,' % index, b'{"s":%d,' % (index + 1)) if index > 1 else line
+        for index, line in enumerate(lines)
     ]
     segment.write_bytes(b"".join(lines))
     result = script.sync(store)
@@ -184,10 +184,10 @@ def test_a_bad_record_is_answered_and_does_not_block_those_behind_it(script, sto
     assert numbers(store) == list(range(10))
 
 
-@pytest.mark.parametrize("why", ["hidden", "foreign"])
-def test_a_run_that_is_refused_does_not_hold_up_the_others(script, store, online, why):
+@pytest.mark.parametrize("explanation", ["hidden", "foreign"])
+def test_a_run_that_is_refused_does_not_hold_up_the_others(script, store, online, explanation):
     foreign = "local-" + "0" * 26
-    getattr(store, why).add(foreign)
+    getattr(store, explanation).add(foreign)
     _, err = script(
         f"""
         with platform.training_run(resume={foreign!r}) as run:
@@ -249,7 +249,7 @@ def test_above_the_bound_a_full_disk_drops_the_newest_and_says_how_many(script):
         """
         import errno, os
         from engineersofai_platform._tracking import recorder
-        recorder.WAITING_POINTS = 10_000
+        recorder.MAX_PENDING_POINTS = 10_000
         run = platform.training_run()
         def full(descriptor, content):
             raise OSError(errno.ENOSPC, "no space")
@@ -376,8 +376,8 @@ def test_eight_threads_log_without_loss(script, store, online):
         **online,
     )
     series = store.series()
-    for place in range(8):
-        assert [value for _, value in series[f"t{place}"]] == list(range(5000))
+    for index in range(8):
+        assert [value for _, value in series[f"t{index}"]] == list(range(5000))
     assert [step for step, _ in series["shared"]] == list(range(40_000))
 
 
@@ -425,8 +425,8 @@ def test_what_can_never_be_sent_is_told_of_and_everything_behind_it_arrives(scri
     assert kinds == ["open", "lost", "artifact", "lost", "tags", "close"]
     assert [record["s"] for record in store.records()] == [1, 2, 3, 4, 5, 6]
     assert good in store.blobs and damaged not in store.blobs
-    for told in ("no sequence number: b'garbage'", "'damaged' was rejected", "records 4 to 4", "sequence 900"):
-        assert result.stderr.count(told) == 1, (told, result.stderr)
+    for message in ("no sequence number: b'garbage'", "'damaged' was rejected", "records 4 to 4", "sequence 900"):
+        assert result.stderr.count(message) == 1, (message, result.stderr)
 
 
 def test_a_damaged_number_on_the_last_line_swallows_nothing_that_is_written_later(tmp_path, store):
@@ -434,29 +434,29 @@ def test_a_damaged_number_on_the_last_line_swallows_nothing_that_is_written_late
 
     from engineersofai_platform._client.transport import Client
     from engineersofai_platform._settings import Server
-    from engineersofai_platform._tracking.upload import Shipment
+    from engineersofai_platform._tracking.upload import Uploader
 
     folder = tmp_path / ("local-" + "0" * 26) / "w-0123456789abcdef"
     folder.mkdir(parents=True)
     client = Client(Server(store.url, TOKEN))
-    shipment = Shipment(str(folder))
+    uploader = Uploader(str(folder))
 
     def delivered(segment, *sequences):
         with open(folder / f"{segment:08d}.ndjson", "a") as file:
             file.writelines(f'{{"s":{sequence},"k":"tags","tags":{{}}}}\n' for sequence in sequences)
-        while shipment.step(client):
+        while uploader.step(client):
             pass
         return [(record["s"], record["k"]) for record in store.records()]
 
-    kept = [(1, "tags"), (2, "tags"), (3, "tags")]
-    assert delivered(1, 1, 2, 3, 400_000) == kept, "it waits"
-    kept += [(4, "lost"), (5, "tags"), (6, "tags")]
-    assert delivered(2, 5, 6) == kept
-    assert shipment.refused == 2, "the damaged line, and the record that stood in it"
+    retained = [(1, "tags"), (2, "tags"), (3, "tags")]
+    assert delivered(1, 1, 2, 3, 400_000) == retained, "it waits"
+    retained += [(4, "lost"), (5, "tags"), (6, "tags")]
+    assert delivered(2, 5, 6) == retained
+    assert uploader.rejected == 2, "the damaged line, and the record that stood in it"
     # A gap that nothing follows is told of when nothing more can come.
-    assert delivered(2, 8) == kept
+    assert delivered(2, 8) == retained
     (folder / "closed").touch()
-    assert delivered(2) == [*kept, (7, "lost"), (8, "tags")]
+    assert delivered(2) == [*retained, (7, "lost"), (8, "tags")]
     client.close()
 
 
@@ -465,8 +465,8 @@ def test_the_names_of_a_journal_are_on_the_disk_before_anything_is_written_into_
 
     happened = []
     fsync, write = os.fsync, os.write
-    place = lambda descriptor: os.path.relpath(os.readlink(f"/proc/self/fd/{descriptor}"), tmp_path)  # noqa: E731
-    monkeypatch.setattr(os, "fsync", lambda descriptor: (happened.append(place(descriptor)), fsync(descriptor))[1])
+    index = lambda descriptor: os.path.relpath(os.readlink(f"/proc/self/fd/{descriptor}"), tmp_path)  # noqa: E731
+    monkeypatch.setattr(os, "fsync", lambda descriptor: (happened.append(index(descriptor)), fsync(descriptor))[1])
     monkeypatch.setattr(
         os, "write", lambda descriptor, content: (happened.append("written"), write(descriptor, content))[1]
     )
@@ -491,6 +491,6 @@ def test_a_cluster_is_asked_for_by_its_own_name_at_whatever_address():
 
     ours, theirs = socket.socketpair()
     with theirs, ours:
-        context = transport._OfCluster(ssl.PROTOCOL_TLS_CLIENT)
+        context = transport._ClusterSslContext(ssl.PROTOCOL_TLS_CLIENT)
         with context.wrap_socket(ours, server_hostname="one.example", do_handshake_on_connect=False) as wrapped:
             assert wrapped.server_hostname == "coordinator.platform.internal"

@@ -51,9 +51,9 @@ def test_runs_are_found_by_what_they_recorded_and_fetched_as_they_are_looked_at(
         "odd=nan",
         "val_loss=0.3333",
     ]
-    asked = [asked for path, asked in store.asked if path == "/v1/tracking"]
-    assert [one.get("after") for one in asked[:2]] == [None, "page-2"] and len(asked) == 7
-    assert [one["limit"] for one in asked[3:5]] == ["2", "1"]
+    queries = [queries for path, queries in store.queries if path == "/v1/tracking"]
+    assert [item.get("after") for item in queries[:2]] == [None, "page-2"] and len(queries) == 7
+    assert [item["limit"] for item in queries[3:5]] == ["2", "1"]
 
 
 def test_a_run_is_read_with_its_series_files_and_log(script, store, online, trained):

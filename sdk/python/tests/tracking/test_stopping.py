@@ -21,7 +21,7 @@ with platform.training_run() as run:
 """
 
 
-def told(process, number=signal.SIGTERM):
+def signal_and_wait(process, number=signal.SIGTERM):
     """Signals it once it has said something; the rest of what it says, and how it ended."""
     assert process.stdout.readline() == "trains\n", process.stderr.read()
     process.send_signal(number)
@@ -31,7 +31,7 @@ def told(process, number=signal.SIGTERM):
 
 
 def test_a_stop_waits_until_the_work_is_saved(script, store, online):
-    out, code = told(script.start(LOOPS, **online))
+    out, code = signal_and_wait(script.start(LOOPS, **online))
     assert (out, code) == ("saves\n", -signal.SIGTERM)
     assert script.sync(store).returncode == 0
     (saved,) = store.records(kind="checkpoint")
@@ -40,7 +40,7 @@ def test_a_stop_waits_until_the_work_is_saved(script, store, online):
 
 def test_a_stop_that_a_script_passes_on_is_the_same_stop(script):
     code = LOOPS.replace('print("saves", flush=True)', 'os.kill(os.getpid(), 15); print("saves", flush=True)')
-    assert told(script.start("import os" + code)) == ("saves\n", -signal.SIGTERM)
+    assert signal_and_wait(script.start("import os" + code)) == ("saves\n", -signal.SIGTERM)
 
 
 def test_who_never_asks_ends_at_once(script):
@@ -51,14 +51,14 @@ def test_who_never_asks_ends_at_once(script):
             print("trains", flush=True)
             time.sleep(50)
         """
-    assert told(script.start(code)) == ("", -signal.SIGTERM)
+    assert signal_and_wait(script.start(code)) == ("", -signal.SIGTERM)
 
 
 def test_after_a_warning_training_goes_on(script):
     code = LOOPS.replace("run.log_checkpoint(step=step)", "run.log_checkpoint(step=step)\n            break")
     code += 'print("goes on", run.should_checkpoint())\n'
     process = script.start(code, PLATFORM_WARN_SIGNAL="SIGUSR1")
-    assert told(process, signal.SIGUSR1) == ("saves\ngoes on False\n", 0)
+    assert signal_and_wait(process, signal.SIGUSR1) == ("saves\ngoes on False\n", 0)
 
 
 def test_who_has_saved_after_a_warning_does_not_save_again_for_the_stop(script):
@@ -76,7 +76,7 @@ def test_a_warning_that_comes_while_a_stop_is_held_ends_nothing(script):
         'print("saves", flush=True)', 'os.kill(os.getpid(), signal.SIGUSR1); print("saves", flush=True)'
     )
     process = script.start("import os, signal" + code, PLATFORM_WARN_SIGNAL="SIGUSR1")
-    assert told(process) == ("saves\n", -signal.SIGTERM)
+    assert signal_and_wait(process) == ("saves\n", -signal.SIGTERM)
 
 
 def test_a_function_saves_between_two_steps_and_a_second_stop_is_not_held(script):
@@ -99,9 +99,9 @@ def test_a_function_saves_between_two_steps_and_a_second_stop_is_not_held(script
                 run.log_metrics({{"loss": 1.0}})
         """
     saves = "saves True\nhas saved\n"
-    assert told(script.start(code.format(more=""))) == (saves, -signal.SIGTERM)
+    assert signal_and_wait(script.start(code.format(more=""))) == (saves, -signal.SIGTERM)
     again = "import os; time.sleep(1.1); os.kill(os.getpid(), 15); time.sleep(50)"
-    assert told(script.start(code.format(more=again))) == (saves, -signal.SIGTERM)
+    assert signal_and_wait(script.start(code.format(more=again))) == (saves, -signal.SIGTERM)
 
 
 def test_what_a_function_saved_counts_as_a_checkpoint(script, store, online):
@@ -115,7 +115,7 @@ def test_what_a_function_saved_counts_as_a_checkpoint(script, store, online):
                 time.sleep(0.001)
                 run.log_metrics({"loss": 1.0})
         """
-    assert told(script.start(code, **online)) == ("saves\n", -signal.SIGTERM)
+    assert signal_and_wait(script.start(code, **online)) == ("saves\n", -signal.SIGTERM)
     assert script.sync(store).returncode == 0
     (saved,) = store.records(kind="checkpoint")
     assert saved["at_us"] > 0

@@ -69,10 +69,10 @@ class Code:
             # Functions, classes and modules are known by their statements.
             pass
 
-    def _add_file(self, text: str, beside: str) -> None:
+    def _add_file(self, text: str, parent: str) -> None:
         if os.path.isabs(text) or "://" in text or not text.strip("./"):
             return
-        for folder in {script.ROOT, beside}:
+        for folder in {script.ROOT, parent}:
             path = os.path.normpath(os.path.join(folder, text))
             if path.startswith(script.ROOT + os.sep) and path not in self._seen and names_data(path):
                 self.files[os.path.relpath(path, script.ROOT)] = fingerprint(path)
@@ -100,8 +100,8 @@ def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: se
             effects.append(statement)
         body.append(statement)
     tree.body = body
-    wanted = [name, *(one for statement in effects for one in bundling.used(statement))]
-    needed = {id(statement) for one in wanted for statement in bundling.needed(tree, one, names)}
+    wanted = [name, *(item for statement in effects for item in bundling.used(statement))]
+    needed = {id(statement) for item in wanted for statement in bundling.needed(tree, item, names)}
     needed.update(map(id, effects))
     return [statement for statement in body if id(statement) in needed]
 
@@ -146,8 +146,10 @@ def packages(path: Optional[str]) -> str:
             text = content.decode("utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig", "replace")
             words = re.split(r"[\s=]+", text)
             parts += _local_packages(text, os.path.dirname(file))
-            named = (os.path.normpath(os.path.join(os.path.dirname(file), re.sub(r"^-[rc]", "", one))) for one in words)
-            waiting += [one for one in dict.fromkeys(named) if one not in waiting and os.path.isfile(one)]
+            named = (
+                os.path.normpath(os.path.join(os.path.dirname(file), re.sub(r"^-[rc]", "", item))) for item in words
+            )
+            waiting += [item for item in dict.fromkeys(named) if item not in waiting and os.path.isfile(item)]
     return digest(*parts)
 
 

@@ -109,9 +109,11 @@ def _opaque(trace: Trace) -> Optional[str]:
 def _modules(trace: Trace) -> tuple[dict[str, Any], set[str]]:
     """The record of each module of the project that was run, and their string literals."""
     loaded = {str(namespace.get("__file__")): namespace for _, namespace in script.namespaces()}
-    own = {trace.locate(file): one for file, one in loaded.items() if file.startswith(script.ROOT + os.sep)}
+    own = {trace.locate(file): item for file, item in loaded.items() if file.startswith(script.ROOT + os.sep)}
     found, literals = {}, set()
-    for path in sorted(trace.modules | {one for one in own if one and one in trace.project and one.endswith(".py")}):
+    for path in sorted(
+        trace.modules | {item for item in own if item and item in trace.project and item.endswith(".py")}
+    ):
         namespace = own.get(path, {})
         if namespace.get("__name__") == "__main__" and "__builtins__" not in namespace:
             # The step is in another module, and the script was not run.
@@ -123,11 +125,11 @@ def _modules(trace: Trace) -> tuple[dict[str, Any], set[str]]:
         spelled = sources.decorators(namespace)
         found[path] = {"sha256": trace.project[path], "decorators": spelled, "used": sorted(used), "hash": ""}
         try:
-            kept = sources.statements(os.path.join(script.ROOT, path), spelled, used)
+            retained = sources.statements(os.path.join(script.ROOT, path), spelled, used)
         except (OSError, SyntaxError, ValueError):
             continue
-        found[path]["hash"] = sources.hash_of(kept)
-        literals |= sources.strings(kept)
+        found[path]["hash"] = sources.hash_of(retained)
+        literals |= sources.strings(retained)
     trace.modules = set(found)
     return found, literals
 
@@ -167,7 +169,7 @@ def _named_paths(trace: Trace, texts: Iterable[str]) -> set[str]:
             fixed = re.split(r"/[^/]*[*?\[{%]", os.path.expanduser(candidate))[0]
             paths.add(trace.locate(match if _is_of_run(fixed or "/") else fixed))
     changed = trace.written | trace.appended
-    return {one for one in paths if one and os.path.isabs(one) and not _is_of_run(one) and one not in changed}
+    return {item for item in paths if item and os.path.isabs(item) and not _is_of_run(item) and item not in changed}
 
 
 def _small_files(trace: Trace) -> Iterator[str]:

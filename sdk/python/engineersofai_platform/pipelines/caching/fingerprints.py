@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 # A folder with more files takes longer to compare than most steps take to run.
-MOST_FILES = 200_000
+MAX_FILES = 200_000
 # The hash of a larger file is remembered, by its size and times.
-REMEMBERED_FROM_BYTES = 16 << 20
+MIN_CACHED_HASH_BYTES = 16 << 20
 # A file that was written a moment ago may be written again within the same tick of its file system's clock.
 SETTLED_SECONDS = 2.0
-ANSWER_SECONDS = 60.0
+RESPONSE_TIMEOUT_SECONDS = 60.0
 _URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://\S")
 _WILDCARD = re.compile(r"[*?\[]")
 # Marks of the content in listings of S3, Google Cloud Storage and Azure.
@@ -68,15 +68,15 @@ def fingerprint(address: str) -> str:
     except PlatformError:
         raise
     except Exception as error:  # each store's package has errors of its own
-        why = reason(error).replace(address, shown(address))
-        raise PlatformError(f"cannot read {shown(address)}: {why}") from None
+        explanation = reason(error).replace(address, shown(address))
+        raise PlatformError(f"cannot read {shown(address)}: {explanation}") from None
 
 
 def _of_path(path: str) -> str:
     if os.path.isfile(path):
         return _of_file(path)
     if not os.path.exists(path) and _matches(path):
-        return digest(*(digest(one, _of_path(one)) for one in _matches(path)))
+        return digest(*(digest(item, _of_path(item)) for item in _matches(path)))
     files: list[str] = []
 
     def fail(error: OSError) -> None:
@@ -85,16 +85,16 @@ def _of_path(path: str) -> str:
     for folder, inner, names in os.walk(path, onerror=fail, followlinks=True):
         inner[:] = [name for name in inner if name != "__pycache__"]
         files += filter(os.path.isfile, (os.path.join(folder, name) for name in names))
-        if len(files) > MOST_FILES:
-            raise PlatformError(f"{path} has more than {MOST_FILES:,} files")
+        if len(files) > MAX_FILES:
+            raise PlatformError(f"{path} has more than {MAX_FILES:,} files")
     return digest(*(digest(os.path.relpath(file, path), _of_file(file)) for file in sorted(files)))
 
 
 def _of_file(path: str) -> str:
-    about = os.stat(path)
-    if about.st_size < REMEMBERED_FROM_BYTES or time.time() - about.st_ctime < SETTLED_SECONDS:
+    info = os.stat(path)
+    if info.st_size < MIN_CACHED_HASH_BYTES or time.time() - info.st_ctime < SETTLED_SECONDS:
         return sha256_of(path)
-    version = digest(os.path.realpath(path), about.st_ino, about.st_size, about.st_mtime_ns, about.st_ctime_ns)
+    version = digest(os.path.realpath(path), info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns)
     note = os.path.join(_settings.cache_folder(), "fingerprints", version)
     with contextlib.suppress(OSError), open(note, encoding="ascii") as file:
         remembered = file.read()
@@ -112,12 +112,12 @@ def _of_download(url: str) -> str:
     """The server's own mark of the content. Without one the content is read: `Last-Modified` counts whole seconds."""
     import urllib.request
 
-    with urllib.request.urlopen(url, timeout=ANSWER_SECONDS) as answer:
-        mark: Optional[str] = answer.headers.get("ETag")
+    with urllib.request.urlopen(url, timeout=RESPONSE_TIMEOUT_SECONDS) as result_for:
+        mark: Optional[str] = result_for.headers.get("ETag")
         if mark and not mark.startswith("W/"):
             return digest(mark)
         content = hashlib.sha256()
-        for block in iter(lambda: answer.read(1 << 20), b""):
+        for block in iter(lambda: result_for.read(1 << 20), b""):
             content.update(block)
         return content.hexdigest()
 
@@ -135,7 +135,7 @@ def _of_store(url: str) -> str:
     if not found:
         raise PlatformError(f"no files found at {shown(url)}")
     marks = []
-    for name, about in sorted(found.items()):
-        mark = next((about[key] for key in _CONTENT_MARKS if about.get(key)), None)
+    for name, info in sorted(found.items()):
+        mark = next((info[key] for key in _CONTENT_MARKS if info.get(key)), None)
         marks.append(digest(name, mark or store.ukey(name)))
     return digest(*marks)

@@ -9,7 +9,7 @@ import functools
 import os
 from urllib.parse import urlencode
 
-from ..._errors import PlatformError, say
+from ..._errors import PlatformError, notify
 from .. import script
 from . import dependencies, fingerprints, states
 
@@ -34,7 +34,7 @@ class History:
     def previous(self) -> dict[str, dict[str, Any]]:
         """Those steps, by the name of their run and of their function."""
         listed = self.connection.get(f"/v1/pipelines?{urlencode({'name': self.name, 'limit': 10})}")["pipelines"]
-        earlier = [one["run"]["id"] for one in listed if one["run"]["id"] != self.run and one["step_count"]]
+        earlier = [item["run"]["id"] for item in listed if item["run"]["id"] != self.run and item["step_count"]]
         steps = self.connection.get(f"/v1/pipelines/{earlier[0]}")["steps"] if earlier else []
         return {step[by]: step for by in ("function", "name") for step in steps}
 
@@ -54,15 +54,15 @@ class Cache:
         query = {"key": body["key"], **{name: value for name, value in body["options"].items() if name == "image"}}
         found = self._connection.find(f"/v1/pipelines/{self._history.run}/cache?{urlencode(query)}")
         if found is None:
-            say("steps are not cached until all coordinators are upgraded", once="cache")
+            notify("steps are not cached until all coordinators are upgraded", once="cache")
             return {**body, "key": fingerprints.digest(body["key"], self._history.run)}
         reuse, reason = None, bypass
         for candidate in [] if bypass else found["steps"]:
-            is_valid, why = self._check(candidate, request)
+            is_valid, explanation = self._check(candidate, request)
             if is_valid:
-                reuse, reason = candidate["run"], why
+                reuse, reason = candidate["run"], explanation
                 break
-            reason = reason or why
+            reason = reason or explanation
         reason = (reason or self._miss(request)).encode(errors="replace")[:_MAX_REASON_BYTES].decode(errors="ignore")
         return {**body, "reuse": reuse, "cache_reason": reason}
 
@@ -71,8 +71,8 @@ class Cache:
         if not view["cached"] or view["run"] in self._verified:
             return None
         self._state.cache_clear()
-        is_valid, why = self._check(view, request)
-        return None if is_valid else why
+        is_valid, explanation = self._check(view, request)
+        return None if is_valid else explanation
 
     def _check(self, view: dict[str, Any], request: Request) -> tuple[bool, str]:
         run, has_ended = view["run"], view["state"] == "succeeded"

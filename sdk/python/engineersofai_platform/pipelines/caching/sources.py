@@ -37,11 +37,11 @@ def decorators(namespace: dict[str, Any]) -> dict[str, str]:
 
 def statements(path: str, spelled: dict[str, str], used: Iterable[str]) -> list[ast.stmt]:
     """The statements that count, given the names that were `used` from outside the module."""
-    body = [one for one in script.parsed(path).body if not _is_skipped(one)]
-    kinds = [_strip_decorator(one, spelled) for one in body]
-    names = [_inert_name(one) for one in body]
+    body = [item for item in script.parsed(path).body if not _is_skipped(item)]
+    kinds = [_strip_decorator(item, spelled) for item in body]
+    names = [_inert_name(item) for item in body]
     called, reached = set(used), set(used)
-    kept: set[int] = set()
+    retained: set[int] = set()
 
     def counts(at: int) -> bool:
         if names[at] is None or kinds[at] is None and ANY_NAME in reached:
@@ -49,15 +49,15 @@ def statements(path: str, spelled: dict[str, str], used: Iterable[str]) -> list[
         # A step's process stops where the script calls a pipeline, so mentioning one does not run it.
         return names[at] in (called if kinds[at] == "pipeline" else reached)
 
-    while added := [at for at in range(len(body)) if at not in kept and counts(at)]:
-        kept.update(added)
+    while added := [at for at in range(len(body)) if at not in retained and counts(at)]:
+        retained.update(added)
         reached.update(name for at in added for name in _mentioned(body[at]))
-    return [body[at] for at in sorted(kept)]
+    return [body[at] for at in sorted(retained)]
 
 
-def hash_of(kept: list[ast.stmt]) -> str:
+def hash_of(retained: list[ast.stmt]) -> str:
     """A hash that ignores comments and layout."""
-    return digest(*map(ast.dump, kept))
+    return digest(*map(ast.dump, retained))
 
 
 def strings(trees: Iterable[ast.AST]) -> set[str]:

@@ -65,16 +65,16 @@ def state_of(kind: str, path: str, project: dict[str, str]) -> str:
     if kind == TREE:
         return digest(*sorted(below(project, path).items()))
     if kind == LISTING:
-        return digest(path in project, *sorted(one for one in project if (one.rpartition("/")[0] or ".") == path))
+        return digest(path in project, *sorted(item for item in project if (item.rpartition("/")[0] or ".") == path))
     return project.get(path, MISSING)
 
 
 def _on_disk(kind: str, path: str) -> str:
-    about = os.stat(path)
-    if stat.S_ISREG(about.st_mode):
-        if kind != STATUS and about.st_size <= MAX_HASHED_BYTES:
+    info = os.stat(path)
+    if stat.S_ISREG(info.st_mode):
+        if kind != STATUS and info.st_size <= MAX_HASHED_BYTES:
             return sha256_of(path)
-        return f"{about.st_size}:{about.st_mtime_ns}:{about.st_ctime_ns}"
+        return f"{info.st_size}:{info.st_mtime_ns}:{info.st_ctime_ns}"
     if kind == LISTING:
         return digest(*sorted(set(os.listdir(path)) - {"__pycache__"}))
     if kind != TREE:

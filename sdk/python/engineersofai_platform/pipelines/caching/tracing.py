@@ -60,7 +60,7 @@ class Trace:
         self._temporary: set[str] = set()
         installed = (os.path.dirname(os.__file__), os.path.dirname(_SDK), sys.prefix + "/bin", sys.prefix + "/share")
         own = (_settings.home(), _settings.spool_folder(), os.path.dirname(_settings.cache_folder()))
-        self._ignored = (*(os.path.join(one, "") for one in installed + own), os.path.expanduser("~/."))
+        self._ignored = (*(os.path.join(item, "") for item in installed + own), os.path.expanduser("~/."))
 
     def start(self) -> None:
         """Installs the hooks. Python cannot remove an audit hook, so a process traces one step."""

@@ -16,8 +16,8 @@ import time
 
 from ... import _process
 from ..._deployments import Deployment, not_released
-from ..._errors import PlatformError, say
-from ..._starting import lending, training_run
+from ..._errors import PlatformError, notify
+from ..._starting import step_run, training_run
 from .. import saving, variables
 from ..results import LocalResult, Result, StoredResult, failure, metrics_of
 from ..values import Decoder, Encoder
@@ -43,7 +43,7 @@ def _fetch(sha256: str) -> str:
 
 
 def _warn(step: Step, error: PlatformError) -> None:
-    say(f"step {step.name} would fail on the platform: {error}", once=("unstorable", step.name))
+    notify(f"step {step.name} would fail on the platform: {error}", once=("unstorable", step.name))
 
 
 def _copied(step: Step, value: Any) -> Any:
@@ -66,7 +66,7 @@ class Local:
     def drive(self, arguments: inspect.BoundArguments) -> Any:
         """Calls the pipeline's function."""
         pipeline = self._pipeline
-        with training_run(pipeline.name, tags=pipeline.tags, params=arguments.arguments), _process.driving(self):
+        with training_run(pipeline.name, tags=pipeline.tags, params=arguments.arguments), _process.using_driver(self):
             return pipeline.function(*arguments.args, **arguments.kwargs)
 
     def is_in_step(self) -> bool:
@@ -82,7 +82,7 @@ class Local:
         finally:
             self._in_step.discard(threading.get_ident())
             for name in variables.modified_since(before):
-                say(
+                notify(
                     f"step {step.name} changed the global variable {name}; on the platform, other steps and the "
                     "pipeline do not see that",
                     once=("global", name),
@@ -97,29 +97,29 @@ class Local:
             metrics: dict[str, float] = {}
             run._recorder.newest = metrics
             try:
-                with run, lending(run):
-                    bound.arguments.update({name: _copied(step, one) for name, one in bound.arguments.items()})
+                with run, step_run(run):
+                    bound.arguments.update({name: _copied(step, item) for name, item in bound.arguments.items()})
                     run.log_params(saving.params_of(bound.arguments))
                     encoder = saving.ResultEncoder(_folder(), time.time())
                     value = step.function(*bound.args, **bound.kwargs)
-                about = (run.id, metrics_of(metrics), run._params, False, step.resources)
+                metadata = (run.id, metrics_of(metrics), run._params, False, step.resources)
                 try:
                     document, _ = encoder.in_file({"value": encoder.encode(value)})
                 except PlatformError as error:
                     _warn(step, error)
-                    return LocalResult(value, *about)
-                return StoredResult({"$file": document}, encoder.files, _fetch, True, *about)
+                    return LocalResult(value, *metadata)
+                return StoredResult({"$file": document}, encoder.files, _fetch, True, *metadata)
             except (Exception, SystemExit) as error:
                 if retries == 0:
-                    told = _process.traceback_of(error)
-                    raise failure(f"step {step.name} failed", run.id, told, type(error)) from None
+                    message = _process.traceback_of(error)
+                    raise failure(f"step {step.name} failed", run.id, message, type(error)) from None
                 retries -= 1
-                say(f"step {step.name} failed ({type(error).__name__}: {error}); retrying")
+                notify(f"step {step.name} failed ({type(error).__name__}: {error}); retrying")
 
-    def deploy(self, asked: dict[str, Any]) -> Deployment:
+    def deploy(self, body: dict[str, Any]) -> Deployment:
         """Trying a pipeline must not change what is served."""
-        say(f"{asked['model']} is not deployed: the pipeline runs in this process, and not on the platform")
-        return not_released(asked, "skipped", "the pipeline ran in one process")
+        notify(f"{body['model']} is not deployed: the pipeline runs in this process, and not on the platform")
+        return not_released(body, "skipped", "the pipeline ran in one process")
 
 
 def _loaded(value: Any) -> Any:

@@ -6,12 +6,12 @@ import collections
 import time
 
 from ... import _process
-from ..._errors import PlatformError, say
+from ..._errors import PlatformError, notify
 from ..._starting import training_run
 from .. import saving, variables
 from ..caching import code, fingerprints, states
 from ..caching.lookup import Cache, History
-from ..connection import Connection, Refusal
+from ..connection import ApiError, Connection
 from ..parameters import command_line
 from ..requests import Request, Requests
 from ..results import Result, StepFailed, class_named, failure
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 # Runs of one `map` that are under way at once. The scheduler limits those that reserve something; the others would all
 # start on one node.
-MOST_RESERVING, MOST_OTHERS = 1000, 16
+MAX_CONCURRENT_RESERVED, MAX_CONCURRENT_UNRESERVED = 1000, 16
 _RESERVED = ("gpus", "gpu_share_milli", "cpu_milli", "memory_mib")
 
 
@@ -51,22 +51,22 @@ class Remote:
         """Calls the pipeline's function."""
         variables.check_guard(self._pipeline.name)
         variables.mark_baseline()
-        began = time.time()
-        with training_run(params=arguments.arguments) as self._tracked, _process.driving(self):
+        started = time.time()
+        with training_run(params=arguments.arguments) as self._tracked, _process.using_driver(self):
             value = self._pipeline.function(*arguments.args, **arguments.kwargs)
             try:
-                saving.save(self._tracked, value, began)
+                saving.save(self._tracked, value, started)
             except PlatformError as error:
-                say(f"the pipeline's return value was not saved: {error}")
+                notify(f"the pipeline's return value was not saved: {error}")
         return value
 
     def is_in_step(self) -> bool:
         """Steps have processes of their own."""
         return False
 
-    def deploy(self, asked: dict[str, Any]) -> Deployment:
+    def deploy(self, body: dict[str, Any]) -> Deployment:
         """Deploys a model, and waits for the decision."""
-        return deployments.decide(self._connection, self._run, self._pipeline.name, asked)
+        return deployments.decide(self._connection, self._run, self._pipeline.name, body)
 
     def run(self, step: Step, calls: Iterable[Call], count: int) -> list[Result]:
         """Gets the result of each call. After a failure it starts no more, and lets those end that have started."""
@@ -75,19 +75,22 @@ class Remote:
         packages = code.packages(step.resources.get("requirements_path", self._spec.get("requirements_path")))
         requests = Requests(step, self._code[step.function], packages, self._connection)
         is_reserving = any(step.resources.get(name) for name in _RESERVED)
-        most = min(step.at_most or (MOST_RESERVING if is_reserving else MOST_OTHERS), MOST_RESERVING)
+        limit = min(
+            step.at_most or (MAX_CONCURRENT_RESERVED if is_reserving else MAX_CONCURRENT_UNRESERVED),
+            MAX_CONCURRENT_RESERVED,
+        )
         runs = _Runs(self._history, step, count, self._tracked.log_progress)
-        for place, (args, kwargs) in enumerate(calls):
-            runs.wait_until(most - 1)
+        for index, (args, kwargs) in enumerate(calls):
+            runs.wait_until(limit - 1)
             if runs.failure is not None:
                 break
             request = requests.make(args, kwargs)
             self._complete(step, request.body)
-            runs.submit(place, request, _bypass(step, request))
+            runs.submit(index, request, _bypass(step, request))
         runs.wait_until(0)
         if runs.failure is not None:
             raise runs.failure
-        return [runs.results[place] for place in range(count)]
+        return [runs.results[index] for index in range(count)]
 
     def _complete(self, step: Step, request: dict[str, Any]) -> None:
         if not step.cache:
@@ -126,47 +129,47 @@ class _Runs:
         self._known: set[str] = set()
         self._repeated: set[str] = set()
 
-    def submit(self, place: int, request: Request, bypass: Optional[str]) -> str:
+    def submit(self, index: int, request: Request, bypass: Optional[str]) -> str:
         try:
             view = self._connection.post(f"{self._path}/steps", self._cache.decide(request, bypass))
-        except Refusal as refusal:
-            raise PlatformError(f"step {request.body['name']} was rejected: {refusal}") from None
+        except ApiError as rejection:
+            raise PlatformError(f"step {request.body['name']} was rejected: {rejection}") from None
         run: str = view["run"]
         if view["state"] == "succeeded":
             self._known.add(run)
         elif self._count == 1:
-            say(f"{view['name']}: {run}; follow it with: platform logs -f {run}")
-        self._waiting.setdefault(run, (request, []))[1].append(place)
+            notify(f"{view['name']}: {run}; follow it with: platform logs -f {run}")
+        self._waiting.setdefault(run, (request, []))[1].append(index)
         return run
 
-    def wait_until(self, under_way: int) -> None:
-        while len(self._waiting) > under_way:
+    def wait_until(self, in_flight: int) -> None:
+        while len(self._waiting) > in_flight:
             for view in self._connection.get(f"{self._path}/ended?among={','.join(self._waiting)}")["steps"]:
                 self._take(view, *self._waiting.pop(view["run"]))
             if self._count > 1:
                 self._progress(len(self.results), self._count)
 
-    def _take(self, view: dict[str, Any], request: Request, places: list[int]) -> None:
+    def _take(self, view: dict[str, Any], request: Request, indices: list[int]) -> None:
         run, name = view["run"], view["name"]
         if view["state"] != "succeeded":
-            say(f"{name}: {view['state']} ({run})")
+            notify(f"{name}: {view['state']} ({run})")
             self.failure = self.failure or self._failure(view)
             return
         stale = self._cache.stale(view, request)
         result = None if stale else self._connection.result(run, view["cached"], self._step.resources)
         if result is not None:
-            self.results.update(dict.fromkeys(places, result))
-            say(f"{name}: {self._how(view)}")
+            self.results.update(dict.fromkeys(indices, result))
+            notify(f"{name}: {self._describe_outcome(view)}")
             self._known.discard(run)
         elif run in self._repeated:
             self.failure = self.failure or failure(f"step {name} has ended without a result in {run}", run, "", None)
         else:
             reason = stale or f"the result of {run} is not stored"
-            say(f"{name}: {reason}, so the step runs again")
+            notify(f"{name}: {reason}, so the step runs again")
             request.body["newer_than"] = run
-            self._repeated.update([self.submit(place, request, reason) for place in places])
+            self._repeated.update([self.submit(index, request, reason) for index in indices])
 
-    def _how(self, view: dict[str, Any]) -> str:
+    def _describe_outcome(self, view: dict[str, Any]) -> str:
         if view["cached"]:
             _, separator, caveat = view.get("cache_reason", "").partition("; ")
             return f"from the cache ({view['run']}){separator}{caveat}"

@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 
-from ..._errors import PlatformError, say
+from ..._errors import PlatformError, notify
 from ..._sweeps import program
 from .. import variables
 from ..connection import Connection
@@ -39,7 +39,7 @@ def submit(pipeline: PipelineDefinition, arguments: inspect.BoundArguments) -> O
     if submitted.returncode != 0:
         raise PlatformError(f"pipeline {pipeline.name} was not started: {submitted.stderr.strip() or submitted.stdout}")
     run = json.loads(submitted.stdout)["run"]["id"]
-    say(f"pipeline {pipeline.name} is {run}; it keeps running if you disconnect")
+    notify(f"pipeline {pipeline.name} is {run}; it keeps running if you disconnect")
     if subprocess.run([program(), "logs", "--follow", run], stdin=subprocess.DEVNULL, check=False).returncode != 0:
         raise PlatformError(f"pipeline {pipeline.name} has not succeeded; see: platform pipelines show {run}")
     return Connection().result(run, False, {})

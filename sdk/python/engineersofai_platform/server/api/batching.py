@@ -15,7 +15,7 @@ import threading
 import time
 from collections import deque
 
-from ..backends.generation import MOST_TEXTS_TOGETHER
+from ..backends.generation import MAX_BATCH_TEXTS
 from ..model import PREDICTIONS
 
 TYPE_CHECKING = False
@@ -23,19 +23,19 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from typing import Any, Optional
 
-    from ..backends.detokenizer import Text, Written
+    from ..backends.detokenizer import Completion, Generation
     from ..model import Model
 
 
 # Most requests are answered sooner, and watching a connection costs more than a row does.
-WATCHED_AFTER_SECONDS = 0.25
+DISCONNECT_CHECK_SECONDS = 0.25
 
 
-class Left(Exception):
+class Disconnected(Exception):
     """The caller has gone while the request waited."""
 
 
-class _Asked:
+class _PendingRequest:
     """One request's rows, and whoever waits for their answer."""
 
     def __init__(
@@ -50,203 +50,203 @@ class _Asked:
         self.loop = asyncio.get_running_loop()
         self.future: asyncio.Future[Any] = self.loop.create_future()
         # How a language model writes, where the part is texts to write and no rows.
-        self.writing: dict[str, Any] | None = None
+        self.sampling: dict[str, Any] | None = None
         self.result: Any = None
         self.error: BaseException | None = None
-        self.has_left = False
+        self.is_disconnected = False
 
-    def watch(self, leaves: Callable[[], Awaitable[Any]]) -> None:
+    def watch(self, wait_for_disconnect: Callable[[], Awaitable[Any]]) -> None:
         """Notes when the caller has gone. The request still waits for its turn, so that a model that hangs is noticed."""
-        watching = asyncio.ensure_future(leaves())
-        watching.add_done_callback(lambda _: setattr(self, "has_left", True))
+        watching = asyncio.ensure_future(wait_for_disconnect())
+        watching.add_done_callback(lambda _: setattr(self, "is_disconnected", True))
         self.future.add_done_callback(lambda _: watching.cancel())
 
 
-def _tell(answered: list[_Asked]) -> None:
+def _resolve_futures(completed: list[_PendingRequest]) -> None:
     """In the event loop: wakes everybody who waits."""
-    for one in answered:
-        if one.future.done():
+    for request in completed:
+        if request.future.done():
             # Nobody waits any more.
             continue
-        if one.error is not None:
-            one.future.set_exception(one.error)
+        if request.error is not None:
+            request.future.set_exception(request.error)
         else:
-            one.future.set_result(one.result)
+            request.future.set_result(request.result)
 
 
-class Calls:
+class Batcher:
     """Asks a model in threads of its own, so that the event loop keeps every connection alive."""
 
     def __init__(self, model: Model, concurrency: int) -> None:
         self._model = model
         # What the event loop has read, and what the model's threads have yet to take.
-        self._come: list[_Asked] = []
-        self._waiting: deque[_Asked] = deque()
+        self._incoming: list[_PendingRequest] = []
+        self._waiting: deque[_PendingRequest] = deque()
         self._changed = threading.Condition()
         # When a call last ended, or told a part of its answer, for whoever judges whether the model hangs.
         self.ended = time.monotonic()
         for _ in range(concurrency):
             threading.Thread(target=self._loop, name="model", daemon=True).start()
 
-    async def ask(
+    async def predict(
         self,
         part: Any,
         rows: int,
         finish: Callable[[dict[str, Any]], Any],
         outputs: tuple[str, ...] = (PREDICTIONS,),
-        leaves: Optional[Callable[[], Awaitable[Any]]] = None,
+        wait_for_disconnect: Optional[Callable[[], Awaitable[Any]]] = None,
     ) -> Any:
         """What `finish` makes of the answers to these rows, by the names of the outputs.
 
         `leaves` returns when the caller has gone: rows that still wait then are not given to the model.
         """
-        asked = _Asked(part, rows, outputs, finish, (outputs, self._model.taken.shape_of(part)))
-        if leaves is None:
-            return await self._wait_for(asked)
-        timer = asked.loop.call_later(WATCHED_AFTER_SECONDS, asked.watch, leaves)
+        request = _PendingRequest(part, rows, outputs, finish, (outputs, self._model.input_schema.shape_of(part)))
+        if wait_for_disconnect is None:
+            return await self._wait_for(request)
+        timer = request.loop.call_later(DISCONNECT_CHECK_SECONDS, request.watch, wait_for_disconnect)
         try:
-            return await self._wait_for(asked)
+            return await self._wait_for(request)
         finally:
             timer.cancel()
 
-    async def write(self, texts: list[Text], options: dict[str, Any]) -> list[Written]:
+    async def write(self, texts: list[Generation], options: dict[str, Any]) -> list[Completion]:
         """What a language model writes after some prompts."""
         # Whoever gives a seed wants the same text again, and what it is written with changes it.
         key = object() if "seed" in options else tuple(sorted(options.items()))
-        asked = _Asked(texts, len(texts), (), lambda _: [text.written for text in texts], key)
-        asked.writing = options
-        return await self._wait_for(asked)  # type: ignore[no-any-return]
+        request = _PendingRequest(texts, len(texts), (), lambda _: [text.written for text in texts], key)
+        request.sampling = options
+        return await self._wait_for(request)  # type: ignore[no-any-return]
 
-    async def _wait_for(self, asked: _Asked) -> Any:
-        self._come.append(asked)
-        if len(self._come) == 1:
+    async def _wait_for(self, request: _PendingRequest) -> Any:
+        self._incoming.append(request)
+        if len(self._incoming) == 1:
             # Once the event loop has read all that has come by now: else the first would go by itself.
-            asked.loop.call_soon(self._hand_over)
-        return await asked.future
+            request.loop.call_soon(self._enqueue)
+        return await request.future
 
-    def _hand_over(self) -> None:
+    def _enqueue(self) -> None:
         with self._changed:
             if not self._waiting:
                 self.ended = max(self.ended, time.monotonic())
-            self._waiting.extend(self._come)
-            self._changed.notify(len(self._come))
-        self._come.clear()
+            self._waiting.extend(self._incoming)
+            self._changed.notify(len(self._incoming))
+        self._incoming.clear()
 
     def _loop(self) -> None:
         while True:
             with self._changed:
                 while not self._waiting:
                     self._changed.wait()
-                taken = self._take()
-            if taken[0].writing is None:
-                self._answer_who_stayed(taken)
-                self._hand_back(taken)
+                batch = self._next_batch()
+            if batch[0].sampling is None:
+                self._predict_connected(batch)
+                self._complete(batch)
             else:
-                self._write(taken, is_open=True)
+                self._generate(batch, is_open=True)
             # Else they stay in memory until somebody asks again.
-            del taken
+            del batch
 
-    def _take(self) -> list[_Asked]:
+    def _next_batch(self) -> list[_PendingRequest]:
         """The first that waits, and all others that can go with it."""
         first = self._waiting.popleft()
-        taken, rows, left = [first], first.rows, []
-        language = self._model.answering.language
-        most = self._model.most_rows_together if first.writing is None else MOST_TEXTS_TOGETHER
-        while self._waiting and rows < most:
-            one = self._waiting.popleft()
-            fits = one.key == first.key and rows + one.rows <= most
-            if fits and first.writing is not None:
+        batch, rows, left = [first], first.rows, []
+        language = self._model.predictor.language
+        limit = self._model.max_batch_rows if first.sampling is None else MAX_BATCH_TEXTS
+        while self._waiting and rows < limit:
+            pending = self._waiting.popleft()
+            fits = pending.key == first.key and rows + pending.rows <= limit
+            if fits and first.sampling is not None:
                 assert language is not None
-                fits = language.can_join([text for asked in taken for text in asked.part], one.part)
+                fits = language.can_join([text for request in batch for text in request.part], pending.part)
             if fits:
-                taken.append(one)
-                rows += one.rows
+                batch.append(pending)
+                rows += pending.rows
             else:
-                left.append(one)
+                left.append(pending)
         self._waiting.extendleft(reversed(left))
-        return taken
+        return batch
 
-    def _hand_back(self, answered: list[_Asked]) -> None:
+    def _complete(self, completed: list[_PendingRequest]) -> None:
         self.ended = time.monotonic()
         with contextlib.suppress(RuntimeError):
             # The loop is closed when the server has ended.
-            answered[0].loop.call_soon_threadsafe(_tell, answered)
+            completed[0].loop.call_soon_threadsafe(_resolve_futures, completed)
 
-    def _write(self, taken: list[_Asked], is_open: bool) -> None:
+    def _generate(self, batch: list[_PendingRequest], is_open: bool) -> None:
         """Answers each as soon as its texts are complete. If `is_open`, also requests that come meanwhile."""
-        language, key, options = self._model.answering.language, taken[0].key, taken[0].writing
+        language, key, options = self._model.predictor.language, batch[0].key, batch[0].sampling
         assert language is not None and options is not None
 
-        def more(texts: list[Text]) -> list[Text]:
+        def more(texts: list[Generation]) -> list[Generation]:
             with self._changed:
                 # Only the first that waits may join: else a request of another kind would wait for ever.
                 first = self._waiting[0] if is_open and self._waiting else None
                 if first is None or first.key != key or not language.can_join(texts, first.part):
                     return []
-                taken.append(self._waiting.popleft())
+                batch.append(self._waiting.popleft())
                 return list(first.part)
 
-        def answer_complete() -> None:
-            for one in [one for one in taken if all(text.written for text in one.part)]:
-                taken.remove(one)
-                one.result = one.finish({})
-                self._hand_back([one])
+        def complete_finished() -> None:
+            for request in [request for request in batch if all(text.written for text in request.part)]:
+                batch.remove(request)
+                request.result = request.finish({})
+                self._complete([request])
 
         try:
-            language.write([text for one in taken for text in one.part], options, more, answer_complete)
+            language.write([text for request in batch for text in request.part], options, more, complete_finished)
         except Exception as error:  # the model's own code may raise anything
-            answer_complete()
-            if len(taken) > 1:
+            complete_finished()
+            if len(batch) > 1:
                 # The others go on from where they are, without the text that the model does not take.
-                for half in (taken[: len(taken) // 2], taken[len(taken) // 2 :]):
-                    self._write(half, is_open=False)
-            elif taken:
-                taken[0].error = error
-                self._hand_back(taken)
+                for half in (batch[: len(batch) // 2], batch[len(batch) // 2 :]):
+                    self._generate(half, is_open=False)
+            elif batch:
+                batch[0].error = error
+                self._complete(batch)
 
-    def _answer_who_stayed(self, taken: list[_Asked]) -> None:
-        stayed = []
-        for one in taken:
-            if one.has_left:
-                one.error = Left()
+    def _predict_connected(self, batch: list[_PendingRequest]) -> None:
+        connected = []
+        for request in batch:
+            if request.is_disconnected:
+                request.error = Disconnected()
             else:
-                stayed.append(one)
-        if stayed:
-            self._answer(stayed)
+                connected.append(request)
+        if connected:
+            self._predict(connected)
 
-    def _answer(self, taken: list[_Asked]) -> None:
+    def _predict(self, batch: list[_PendingRequest]) -> None:
         try:
-            answers = self._model.answer([one.part for one in taken], taken[0].outputs)
-            parts = _split(answers, [one.rows for one in taken])
+            predictions = self._model.predict_batch([request.part for request in batch], batch[0].outputs)
+            parts = _split(predictions, [request.rows for request in batch])
         except Exception as error:  # the model's own code may raise anything
-            if len(taken) == 1:
-                taken[0].error = error
+            if len(batch) == 1:
+                batch[0].error = error
                 return
             # One of them has a row that the model does not take, and the others must not suffer from it.
-            middle = len(taken) // 2
-            self._answer(taken[:middle])
-            self._answer(taken[middle:])
+            middle = len(batch) // 2
+            self._predict(batch[:middle])
+            self._predict(batch[middle:])
             return
-        for one, part in zip(taken, parts):
+        for request, part in zip(batch, parts):
             try:
-                one.result = one.finish(part)
+                request.result = request.finish(part)
             except Exception as error:  # an answer that has no JSON
-                one.error = error
+                request.error = error
 
 
-def _split(answers: dict[str, Any], rows: list[int]) -> list[dict[str, Any]]:
+def _split(predictions: dict[str, Any], rows: list[int]) -> list[dict[str, Any]]:
     """Each request's part of the answers."""
     if len(rows) == 1:
-        return [answers]
-    for name, answer in answers.items():
-        if len(answer) != sum(rows):
-            raise ValueError(f"the model returned {len(answer)} {name} for {sum(rows)} rows")
+        return [predictions]
+    for name, result_for in predictions.items():
+        if len(result_for) != sum(rows):
+            raise ValueError(f"the model returned {len(result_for)} {name} for {sum(rows)} rows")
     parts, start = [], 0
     for count in rows:
-        parts.append({name: _rows(answer, start, start + count) for name, answer in answers.items()})
+        parts.append({name: _rows(result_for, start, start + count) for name, result_for in predictions.items()})
         start += count
     return parts
 
 
-def _rows(answer: Any, start: int, end: int) -> Any:
-    return answer.iloc[start:end] if hasattr(answer, "iloc") else answer[start:end]
+def _rows(result_for: Any, start: int, end: int) -> Any:
+    return result_for.iloc[start:end] if hasattr(result_for, "iloc") else result_for[start:end]

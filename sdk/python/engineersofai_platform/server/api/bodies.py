@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import zlib
 
-from ..schema.inputs import Refused
+from ..schema.inputs import InvalidRequest
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -15,40 +15,40 @@ if TYPE_CHECKING:
 class TooLarge(Exception):
     """The body passes the limit."""
 
-    def __init__(self, largest_bytes: int) -> None:
-        super().__init__(f"the body is larger than {largest_bytes >> 20} MiB; send fewer rows at once")
+    def __init__(self, max_bytes: int) -> None:
+        super().__init__(f"the body is larger than {max_bytes >> 20} MiB; send fewer rows at once")
 
 
 class UnknownEncoding(Exception):
     """The body is packed in a way that is not known here."""
 
 
-def unpacked(content: bytearray, encoding: str, largest_bytes: int) -> Union[bytes, bytearray]:
+def unpacked(content: bytearray, encoding: str, max_bytes: int) -> Union[bytes, bytearray]:
     """The body without its `content-encoding`. The limit holds for what comes out: a few bytes may hold gigabytes."""
-    for name in reversed([one.strip().lower() for one in encoding.split(",")]):
+    for name in reversed([item.strip().lower() for item in encoding.split(",")]):
         if name in ("", "identity"):
             continue
         if name not in ("gzip", "x-gzip", "deflate"):
             raise UnknownEncoding(f"the body's content-encoding is {name!r}; expected gzip, deflate or identity")
-        content = _inflated(content, name, largest_bytes)
+        content = _inflated(content, name, max_bytes)
     return content
 
 
-def _inflated(content: bytearray, name: str, largest_bytes: int) -> bytearray:
+def _inflated(content: bytearray, name: str, max_bytes: int) -> bytearray:
     found, left = bytearray(), bytes(content)
     try:
         # A gzip file may consist of several.
         while left:
             # Either format is told by its first bytes.
             reader = zlib.decompressobj(wbits=47)
-            found += reader.decompress(left, largest_bytes + 1 - len(found))
-            if len(found) > largest_bytes:
-                raise TooLarge(largest_bytes)
+            found += reader.decompress(left, max_bytes + 1 - len(found))
+            if len(found) > max_bytes:
+                raise TooLarge(max_bytes)
             if not reader.eof:
-                raise Refused(f"the {name} body is truncated; send the complete body")
+                raise InvalidRequest(f"the {name} body is truncated; send the complete body")
             left = reader.unused_data
     except zlib.error as error:
-        raise Refused(f"the body is not valid {name}: {error}") from error
+        raise InvalidRequest(f"the body is not valid {name}: {error}") from error
     return found
 
 
@@ -57,4 +57,4 @@ def parsed(content: Union[bytes, bytearray]) -> Any:
     try:
         return json.loads(content)
     except (ValueError, RecursionError) as error:
-        raise Refused(f"the body is not JSON: {error}") from error
+        raise InvalidRequest(f"the body is not JSON: {error}") from error

@@ -10,7 +10,7 @@ from ...tables import files, inference
 from ...tables.cells import number_readings
 from ...tables.files import Sheet, TableError
 from ...tables.formats import Format
-from ..schema.columns import Column, Refused
+from ..schema.columns import Column, InvalidRequest
 
 SOURCE = "the CSV file"
 _KINDS = {
@@ -41,7 +41,7 @@ def read(
     try:
         return _read(files.decode(content, SOURCE), inputs or {}, selected, label)
     except TableError as error:
-        raise Refused(str(error)) from None
+        raise InvalidRequest(str(error)) from None
 
 
 def with_empty_texts(inputs: Optional[dict[str, Any]], reference: Optional[dict[str, Any]]) -> Optional[dict[str, Any]]:
@@ -49,28 +49,30 @@ def with_empty_texts(inputs: Optional[dict[str, Any]], reference: Optional[dict[
     if inputs is None or inputs.get("kind") != "table":
         return inputs
     trained = (reference or {}).get("inputs", ())
-    names = {one["name"] for one in trained if "" in one.get("values", ()) and not one["shares"][-1]}
+    names = {item["name"] for item in trained if "" in item.get("values", ()) and not item["shares"][-1]}
     return {**inputs, "empty_texts": names}
 
 
 def _read(text: str, inputs: dict[str, Any], selected: Sequence[str], label: Optional[str]) -> CsvRows:
     named = _named_columns(inputs)
     if named and selected:
-        raise Refused(f"the model selects its columns by name: {', '.join(named)}; leave out --input-column")
+        raise InvalidRequest(f"the model selects its columns by name: {', '.join(named)}; leave out --input-column")
     expected = [*named, *selected, *filter(None, [label])]
     sheet = files.split(text, SOURCE, expected) if expected else _split_unnamed(text)
-    taken = {sheet.require(name): one for name, one in named.items() if not one.is_optional or sheet.find(name)}
-    names = list(taken) or [sheet.require(name) for name in selected]
+    by_name = {sheet.require(name): item for name, item in named.items() if not item.is_optional or sheet.find(name)}
+    names = list(by_name) or [sheet.require(name) for name in selected]
     labels = []
     if label is not None:
         label = sheet.require(label) if label else _label_column(sheet, names)
         labels = inference.convert(sheet, label, Format("text"))
         if None in labels:
-            raise Refused(f"line {sheet.lines[labels.index(None)]} of {SOURCE} has no label; add it or remove the row")
+            raise InvalidRequest(
+                f"line {sheet.lines[labels.index(None)]} of {SOURCE} has no label; add it or remove the row"
+            )
     names = names or [name for name in sheet.columns if name != label]
     if named:
-        values = _values(sheet, taken, inputs.get("empty_texts", ()))
-        rows: list[Any] = [dict(zip((one.name for one in taken.values()), row)) for row in values]
+        values = _values(sheet, by_name, inputs.get("empty_texts", ()))
+        rows: list[Any] = [dict(zip((item.name for item in by_name.values()), row)) for row in values]
     else:
         rows = _unnamed_rows(sheet, names, inputs)
     if unused := [name for name in sheet.columns if name not in names and name != label]:
@@ -99,7 +101,7 @@ def _label_column(sheet: Sheet, inputs: list[str]) -> str:
     others = [name for name in sheet.columns if name not in inputs]
     found = others[0] if len(others) == 1 else sheet.find("label")
     if found is None or found in inputs:
-        raise Refused(
+        raise InvalidRequest(
             "name the column with the labels with --label-column (?label_column= by HTTP); "
             f"{SOURCE} has {', '.join(others) or 'only inputs of the model'}"
         )
@@ -116,7 +118,7 @@ def _column(name: str, described: Optional[dict[str, Any]]) -> Column:
 
 def _named_columns(inputs: dict[str, Any]) -> dict[str, Column]:
     if inputs.get("kind") == "table":
-        return {one["name"]: Column(one) for one in inputs["columns"]}
+        return {item["name"]: Column(item) for item in inputs["columns"]}
     fields = (inputs.get("items") or inputs).get("fields", {})
     return {name: _column(name, field) for name, field in fields.items()}
 
@@ -125,10 +127,10 @@ def _unnamed_rows(sheet: Sheet, names: list[str], inputs: dict[str, Any]) -> lis
     is_scalar = (inputs.get("items") or inputs).get("kind") == "scalar"
     shape = inputs["shape"][1:] if inputs.get("kind") == "tensor" else [] if is_scalar else [-1]
     if len(shape) > 1:
-        raise Refused(f"the model takes rows of the shape {shape}, which CSV cannot hold; send JSON")
+        raise InvalidRequest(f"the model takes rows of the shape {shape}, which CSV cannot hold; send JSON")
     width = shape[0] if shape else 1
     if not names or width not in (-1, len(names)):
-        raise Refused(
+        raise InvalidRequest(
             f"{SOURCE} has {len(names)} input columns ({', '.join(names)}), and the model takes {abs(width)}; "
             "select them with --input-column (?input_column= by HTTP)"
         )
@@ -155,13 +157,13 @@ def _format(sheet: Sheet, name: str, column: Column) -> Format:
     return Format(kind)
 
 
-def _values(sheet: Sheet, taken: dict[str, Column], empty_texts: Collection[str] = ()) -> list[tuple[Any, ...]]:
-    formats = {name: _format(sheet, name, column) for name, column in taken.items()}
+def _values(sheet: Sheet, by_name: dict[str, Column], empty_texts: Collection[str] = ()) -> list[tuple[Any, ...]]:
+    formats = {name: _format(sheet, name, column) for name, column in by_name.items()}
     columns = []
     for name, known in inference.settle(sheet, formats, is_request=True).items():
         cells = sheet.columns[name]
-        if known.kind == "text" and taken[name].format is None:
-            blank = "" if taken[name].name in empty_texts or "" in (taken[name].categories or ()) else None
+        if known.kind == "text" and by_name[name].format is None:
+            blank = "" if by_name[name].name in empty_texts or "" in (by_name[name].categories or ()) else None
             # The model may have been trained on text with its surrounding spaces.
             values: list[Any] = [cell or blank for cell in cells]
         else:

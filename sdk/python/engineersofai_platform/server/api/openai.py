@@ -16,33 +16,33 @@ import uuid
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 
-from ..backends.detokenizer import Text
+from ..backends.detokenizer import Generation
 from ..backends.generation import GREEDY
 from ..model import PREDICTIONS
-from ..schema.inputs import Refused
+from ..schema.inputs import InvalidRequest
 from .bodies import parsed
-from .service import Asked, NotServed, Serving
+from .service import InferenceRequest, NotServed, Service
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from typing import Any, Optional
 
-    from ..backends.detokenizer import Written
-    from ..backends.generation import Language
+    from ..backends.detokenizer import Completion
+    from ..backends.generation import TextGenerator
     from ..backends.truncation import TokenLimit
     from ..model import Model
 
 # Options that change nothing here, and those that are given to the model under another name.
-_HARMLESS = {"model", "user", "metadata", "store", "stream_options", "service_tier", "parallel_tool_calls"}
+_IGNORED_OPTIONS = {"model", "user", "metadata", "store", "stream_options", "service_tier", "parallel_tool_calls"}
 _SAMPLING = {"temperature": (0, 2), "top_p": (0, 1), "top_k": (0, 1_000_000), "seed": (-(2**63), 2**63 - 1)}
-MOST_TEXTS = 2048
+MAX_TEXTS = 2048
 # Whoever stands between gives up a stream that is silent for longer, and a text may have to wait for others.
-SILENCE_SECONDS = 15.0
-MOST_CHOICES = 16
+KEEP_ALIVE_SECONDS = 15.0
+MAX_CHOICES = 16
 
 
-def routes(serving: Serving) -> list[tuple[str, str, Callable[[Request], Awaitable[Response]]]]:
+def routes(serving: Service) -> list[tuple[str, str, Callable[[Request], Awaitable[Response]]]]:
     """Path, method and answer of each."""
 
     def named() -> dict[str, Any]:
@@ -53,46 +53,46 @@ def routes(serving: Serving) -> list[tuple[str, str, Callable[[Request], Awaitab
 
     async def model_of(request: Request) -> Response:
 
-        one = named()
-        if request.path_params["name"] != one["id"]:
-            raise NotServed(f"{request.path_params['name']!r} is not served here; {one['id']} is")
-        return JSONResponse(one)
+        item = named()
+        if request.path_params["name"] != item["id"]:
+            raise NotServed(f"{request.path_params['name']!r} is not served here; {item['id']} is")
+        return JSONResponse(item)
 
     async def embeddings(request: Request) -> Response:
 
-        def read(model: Model, content: Any) -> Asked:
+        def read(model: Model, content: Any) -> InferenceRequest:
             body = _body(model, content)
-            if model.answering.embed is None:
-                raise Refused(
+            if model.predictor.embed is None:
+                raise InvalidRequest(
                     f"{model.name} does not produce embeddings; register a sentence-transformers model for this route"
                 )
-            _refuse_unknown(body, {"input", "encoding_format", "truncate_prompt_tokens"})
+            _reject_unknown(body, {"input", "encoding_format", "truncate_prompt_tokens"})
             texts = _texts(body.get("input"), "input")
             form = body.get("encoding_format", "float")
             if form not in ("float", "base64"):
-                raise Refused(f"encoding_format is {form!r}; expected float or base64")
-            limit = model.answering.token_limit
+                raise InvalidRequest(f"encoding_format is {form!r}; expected float or base64")
+            limit = model.predictor.token_limit
             if limit is not None:
                 _check_length(texts, limit, body.get("truncate_prompt_tokens"))
 
-            def finish(answers: dict[str, Any]) -> Any:
-                vectors = _vectors(answers[PREDICTIONS], form == "base64")
+            def finish(predictions: dict[str, Any]) -> Any:
+                vectors = _vectors(predictions[PREDICTIONS], form == "base64")
                 listed = [
-                    {"object": "embedding", "index": place, "embedding": vector} for place, vector in enumerate(vectors)
+                    {"object": "embedding", "index": index, "embedding": vector} for index, vector in enumerate(vectors)
                 ]
                 count = limit.used(texts) if limit is not None else 0
                 usage = {"prompt_tokens": count, "total_tokens": count}
                 return {"object": "list", "data": listed, "model": model.name, "usage": usage}
 
-            return Asked(texts, finish)
+            return InferenceRequest(texts, finish)
 
-        return JSONResponse(await serving.answer(request, read))
+        return JSONResponse(await serving.predict(request, read))
 
     async def completions(request: Request) -> Response:
-        return await _written(serving, request, is_chat=False)
+        return await _complete(serving, request, is_chat=False)
 
     async def chat(request: Request) -> Response:
-        return await _written(serving, request, is_chat=True)
+        return await _complete(serving, request, is_chat=True)
 
     return [
         ("/v1/models", "GET", models),
@@ -107,25 +107,25 @@ def _body(model: Model, content: Any) -> dict[str, Any]:
 
     body = parsed(content)
     if not isinstance(body, dict):
-        raise Refused("the body must be an object")
+        raise InvalidRequest("the body must be an object")
     if body.get("model", model.name) != model.name:
         raise NotServed(f"{body['model']!r} is not served here; {model.name} is")
     return body
 
 
-def _refuse_unknown(body: dict[str, Any], known: set[str]) -> None:
+def _reject_unknown(body: dict[str, Any], known: set[str]) -> None:
     for name, value in body.items():
         # Clients also send the defaults of what they do not use.
-        if name not in known | _HARMLESS and value not in (None, 0, False, [], {}, "", {"type": "text"}):
-            raise Refused(f"{name} is not supported here; the supported options are {', '.join(sorted(known))}")
+        if name not in known | _IGNORED_OPTIONS and value not in (None, 0, False, [], {}, "", {"type": "text"}):
+            raise InvalidRequest(f"{name} is not supported here; the supported options are {', '.join(sorted(known))}")
 
 
 def _texts(given: Any, name: str) -> list[str]:
     texts = [given] if isinstance(given, str) else given
     if not isinstance(texts, list) or not texts or not all(isinstance(text, str) for text in texts):
-        raise Refused(f"{name} must be text or a list of texts")
-    if len(texts) > MOST_TEXTS:
-        raise Refused(f"{name} has {len(texts)} texts; the limit is {MOST_TEXTS}")
+        raise InvalidRequest(f"{name} must be text or a list of texts")
+    if len(texts) > MAX_TEXTS:
+        raise InvalidRequest(f"{name} has {len(texts)} texts; the limit is {MAX_TEXTS}")
     return texts
 
 
@@ -134,63 +134,69 @@ def _check_length(texts: list[str], limit: TokenLimit, truncate: Any) -> None:
     if truncate in (-1, limit.max_tokens):
         return
     if truncate:
-        raise Refused(f"truncate_prompt_tokens is {truncate!r}; expected -1, for the model's {limit.max_tokens} tokens")
+        raise InvalidRequest(
+            f"truncate_prompt_tokens is {truncate!r}; expected -1, for the model's {limit.max_tokens} tokens"
+        )
     excess = limit.excess(texts)
     if excess:
-        raise Refused(f'{excess}; split long texts, or allow truncation with "truncate_prompt_tokens": -1')
+        raise InvalidRequest(f'{excess}; split long texts, or allow truncation with "truncate_prompt_tokens": -1')
 
 
-def _vectors(answers: Any, is_packed: bool) -> list[Any]:
+def _vectors(predictions: Any, is_packed: bool) -> list[Any]:
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    if hasattr(answers, "detach"):
-        answers = answers.detach().cpu().float()
-    rows = numpy.asarray(answers, dtype="<f4")
+    if hasattr(predictions, "detach"):
+        predictions = predictions.detach().cpu().float()
+    rows = numpy.asarray(predictions, dtype="<f4")
     return [base64.b64encode(row.tobytes()).decode() if is_packed else row.tolist() for row in rows]
 
 
-class _Order:
+class _CompletionRequest:
     """A request for text: what the model writes on from, and how."""
 
     def __init__(self, model: Model, body: dict[str, Any], is_chat: bool) -> None:
-        found: Optional[Language] = model.answering.language
+        found: Optional[TextGenerator] = model.predictor.language
         if found is None:
-            raise Refused(
+            raise InvalidRequest(
                 f"{model.name} does not generate text; register a causal language model with its tokenizer for that"
             )
         self.language = found
         limit = {"max_tokens", "max_completion_tokens"} if is_chat else {"max_tokens"}
-        _refuse_unknown(body, {"messages" if is_chat else "prompt", "n", "stop", "stream", *limit, *_SAMPLING})
+        _reject_unknown(body, {"messages" if is_chat else "prompt", "n", "stop", "stream", *limit, *_SAMPLING})
         if is_chat:
             self.prompts = [found.tokens_of_chat(_messages(body.get("messages")))]
         else:
             self.prompts = [found.tokens_of(text) for text in _texts(body.get("prompt"), "prompt")]
         wanted = body.get("max_completion_tokens") or body.get("max_tokens")
         if wanted is not None and (type(wanted) is not int or wanted < 1):
-            raise Refused(f"max_tokens is {wanted!r}; it must be a positive integer")
+            raise InvalidRequest(f"max_tokens is {wanted!r}; it must be a positive integer")
         # Without a limit a completion is short, and a chat as long as it takes.
         wanted = 16 if wanted is None and not is_chat else wanted
-        self.rooms = [found.room(prompt, wanted) for prompt in self.prompts]
+        self.token_budgets = [found.token_budget(prompt, wanted) for prompt in self.prompts]
         self.stops = _texts(body["stop"], "stop") if body.get("stop") else []
         self.choices = body.get("n") or 1
-        if type(self.choices) is not int or not 1 <= self.choices <= MOST_CHOICES:
-            raise Refused(f"n is {self.choices!r}; expected 1 to {MOST_CHOICES}")
+        if type(self.choices) is not int or not 1 <= self.choices <= MAX_CHOICES:
+            raise InvalidRequest(f"n is {self.choices!r}; expected 1 to {MAX_CHOICES}")
         self.is_stream = bool(body.get("stream"))
         options = body.get("stream_options")
-        self.tells_usage = isinstance(options, dict) and bool(options.get("include_usage"))
+        self.includes_usage = isinstance(options, dict) and bool(options.get("include_usage"))
         self.sampling = _sampling(body)
 
-    def texts(self, tell: Callable[[int, str], None], ended: threading.Event) -> list[Text]:
+    def texts(self, emit: Callable[[int, str], None], ended: threading.Event) -> list[Generation]:
         """What is to be written: each prompt as often as it has choices."""
-        asked = [(prompt, room) for prompt, room in zip(self.prompts, self.rooms) for _ in range(self.choices)]
+        body = [
+            (prompt, token_budget)
+            for prompt, token_budget in zip(self.prompts, self.token_budgets)
+            for _ in range(self.choices)
+        ]
         return [
-            Text(prompt, room, self.stops, functools.partial(tell, at), ended)
-            for at, (prompt, room) in enumerate(asked)
+            Generation(prompt, token_budget, self.stops, functools.partial(emit, at), ended)
+            for at, (prompt, token_budget) in enumerate(body)
         ]
 
-    def usage(self, written: list[Written]) -> dict[str, int]:
+    def usage(self, written: list[Completion]) -> dict[str, int]:
         """Tokens read and written."""
-        read, wrote = sum(map(len, self.prompts)), sum(one.tokens for one in written)
+        read, wrote = sum(map(len, self.prompts)), sum(item.tokens for item in written)
         return {"prompt_tokens": read, "completion_tokens": wrote, "total_tokens": read + wrote}
 
 
@@ -203,7 +209,7 @@ def _sampling(body: dict[str, Any]) -> dict[str, Any]:
             continue
         is_number = isinstance(value, (int, float)) and not isinstance(value, bool)
         if not is_number or not low <= value <= high or (name in ("seed", "top_k") and int(value) != value):
-            raise Refused(f"{name} is {value!r}; it must be a number from {low} to {high}")
+            raise InvalidRequest(f"{name} is {value!r}; it must be a number from {low} to {high}")
         options[name] = int(value) if name in ("seed", "top_k") else float(value)
     if options.get("temperature") == 0:
         return dict(GREEDY)
@@ -214,28 +220,30 @@ def _sampling(body: dict[str, Any]) -> dict[str, Any]:
 
 def _messages(given: Any) -> list[dict[str, str]]:
     if not isinstance(given, list) or not given:
-        raise Refused('messages must be a list such as [{"role": "user", "content": "..."}]')
+        raise InvalidRequest('messages must be a list such as [{"role": "user", "content": "..."}]')
     messages = []
     for message in given:
         content = message.get("content") if isinstance(message, dict) else None
         if isinstance(content, list) and all(isinstance(part, dict) and part.get("type") == "text" for part in content):
             content = "".join(str(part.get("text")) for part in content)
         if not isinstance(content, str) or not isinstance(message.get("role"), str):
-            raise Refused("each message needs a role, and text as its content")
+            raise InvalidRequest("each message needs a role, and text as its content")
         # OpenAI's newer name for the same, which templates do not know.
         role = "system" if message["role"] == "developer" else message["role"]
         messages.append({"role": role, "content": content})
     return messages
 
 
-async def _left(request: Request) -> None:
+async def _wait_for_disconnect(request: Request) -> None:
     """Waits until whoever asks has gone, also by losing patience: others wait for the model."""
     while (await request.receive())["type"] != "http.disconnect":
         pass
 
 
-async def _written(serving: Serving, request: Request, is_chat: bool) -> Response:
-    order, model = await serving.made(request, lambda model, content: _Order(model, _body(model, content), is_chat))
+async def _complete(serving: Service, request: Request, is_chat: bool) -> Response:
+    order, model = await serving.parse_body(
+        request, lambda model, content: _CompletionRequest(model, _body(model, content), is_chat)
+    )
     calls = serving.calls
     assert calls is not None
     loop, ended = asyncio.get_running_loop(), threading.Event()
@@ -243,21 +251,21 @@ async def _written(serving: Serving, request: Request, is_chat: bool) -> Respons
     kind = "chat.completion" if is_chat else "text_completion"
     head = {"id": f"cmpl-{uuid.uuid4().hex}", "created": int(time.time()), "model": model.name}
 
-    def tell(at: int, text: str) -> None:
+    def emit(at: int, text: str) -> None:
         # A long text is no model that hangs.
         calls.ended = time.monotonic()
         if order.is_stream:
             loop.call_soon_threadsafe(pieces.put_nowait, (at, text))
 
-    writing = asyncio.ensure_future(serving.hold(calls.write(order.texts(tell, ended), order.sampling)))
+    writing = asyncio.ensure_future(serving.track(calls.write(order.texts(emit, ended), order.sampling)))
     if not order.is_stream:
-        leaving = asyncio.ensure_future(_left(request))
+        leaving = asyncio.ensure_future(_wait_for_disconnect(request))
         leaving.add_done_callback(lambda _: ended.set())
         try:
             written = await writing
         finally:
             leaving.cancel()
-        choices = [_choice(at, one.text, one.reason, is_chat, False) for at, one in enumerate(written)]
+        choices = [_choice(at, item.text, item.reason, is_chat, False) for at, item in enumerate(written)]
         return JSONResponse({**head, "object": kind, "choices": choices, "usage": order.usage(written)})
     writing.add_done_callback(lambda _: pieces.put_nowait(None))
 
@@ -273,7 +281,7 @@ async def _written(serving: Serving, request: Request, is_chat: bool) -> Respons
                     yield event({"choices": [start]})
             while True:
                 try:
-                    piece = await asyncio.wait_for(pieces.get(), SILENCE_SECONDS)
+                    piece = await asyncio.wait_for(pieces.get(), KEEP_ALIVE_SECONDS)
                 except asyncio.TimeoutError:
                     # A comment, which clients pass over.
                     yield ": still writing\n\n"
@@ -287,9 +295,9 @@ async def _written(serving: Serving, request: Request, is_chat: bool) -> Respons
             except Exception as error:  # the status has gone out: the reason can only follow it
                 yield f"data: {json.dumps({'error': {'message': f'{type(error).__name__}: {error}'}})}\n\n"
                 return
-            for at, one in enumerate(written):
-                yield event({"choices": [_choice(at, "", one.reason, is_chat, True)]})
-            if order.tells_usage:
+            for at, item in enumerate(written):
+                yield event({"choices": [_choice(at, "", item.reason, is_chat, True)]})
+            if order.includes_usage:
                 yield event({"choices": [], "usage": order.usage(written)})
             yield "data: [DONE]\n\n"
         finally:

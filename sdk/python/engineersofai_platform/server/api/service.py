@@ -12,8 +12,8 @@ from starlette.requests import Request
 
 from ..model import PREDICTIONS
 from ..monitoring import labels
-from ..monitoring.drift_monitor import Recording, Watch
-from .batching import Calls
+from ..monitoring.drift_monitor import DriftMonitor, ReplicaMetrics
+from .batching import Batcher
 from .bodies import TooLarge, unpacked
 
 TYPE_CHECKING = False
@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 
 
 # Requests with a body that wait or are answered, and what they hold in memory.
-MOST_UNDER_WAY = 512
-MOST_BYTES_UNDER_WAY = 256 << 20
+MAX_IN_FLIGHT = 512
+MAX_BYTES_IN_FLIGHT = 256 << 20
 # Requests that wait while no answer comes for so long say that the model hangs: it must not look as if it served.
-HANGS_FROM, HANGS_AFTER_SECONDS = 32, 10.0
+STALL_MIN_REQUESTS, STALL_SECONDS = 32, 10.0
 # A body that is read in the event loop: a larger one would keep the others waiting.
 SMALL_BYTES = 64 << 10
 
@@ -41,22 +41,22 @@ class NotServed(Exception):
     """What was asked for is not here: another model, or an example of one that has none."""
 
 
-class Serving:
+class Service:
     """What the process serves, and what is counted of it."""
 
-    def __init__(self, concurrency: int, largest_body_bytes: int, drift_seconds: float) -> None:
+    def __init__(self, concurrency: int, max_body_bytes: int, drift_seconds: float) -> None:
         self.model: Optional[Model] = None
         self.failure: Optional[str] = None
-        self.drains = False
-        self.largest_body_bytes = largest_body_bytes
+        self.is_draining = False
+        self.max_body_bytes = max_body_bytes
         self.concurrency = concurrency
-        self.calls: Optional[Calls] = None
-        self.under_way = 0
-        self.bytes_under_way = 0
+        self.calls: Optional[Batcher] = None
+        self.in_flight = 0
+        self.bytes_in_flight = 0
         self.drift_seconds = drift_seconds
-        self.watch: Optional[Watch] = None
+        self.watch: Optional[DriftMonitor] = None
         self.registry = CollectorRegistry()
-        self.recording = Recording()
+        self.recording = ReplicaMetrics()
         self.accuracy = labels.Accuracy(self.recording, self.registry)
         self.requests = Counter(
             "platform_server_requests_total", "Completed requests.", ["route", "status"], registry=self.registry
@@ -64,97 +64,103 @@ class Serving:
         self.seconds = Histogram(
             "platform_server_request_seconds", "Request latency in seconds.", ["route"], registry=self.registry
         )
-        self.in_flight = Gauge("platform_server_requests_in_flight", "Requests in flight.", registry=self.registry)
+        self.in_flight_gauge = Gauge(
+            "platform_server_requests_in_flight", "Requests in flight.", registry=self.registry
+        )
 
     def serve(self, model: Model) -> None:
         """Serves a model from now on, once it has answered what it is known to take."""
-        model.try_out()
+        model.warm_up()
         if model.reference is not None and self.drift_seconds > 0:
-            self.watch = Watch(model.reference, model.taken, self.drift_seconds, self.registry, self.recording)
-        self.calls = Calls(model, self.concurrency)
+            self.watch = DriftMonitor(
+                model.reference, model.input_schema, self.drift_seconds, self.registry, self.recording
+            )
+        self.calls = Batcher(model, self.concurrency)
         self.model = model
 
     def title(self) -> str:
         """Name and version."""
         return f"{self.model.name} {self.model.version}" if self.model else "no model"
 
-    def free(self, own: int = 0) -> Model:
+    def admit(self, own: int = 0) -> Model:
         """The model, while it can take one more request, of which `own` are counted already."""
         if self.model is None:
             raise Unavailable("the model is being loaded")
-        if self.under_way - own >= MOST_UNDER_WAY or self.bytes_under_way > MOST_BYTES_UNDER_WAY:
-            raise Unavailable(f"{self.under_way - own} requests are already queued")
+        if self.in_flight - own >= MAX_IN_FLIGHT or self.bytes_in_flight > MAX_BYTES_IN_FLIGHT:
+            raise Unavailable(f"{self.in_flight - own} requests are already queued")
         assert self.calls is not None
         silent = time.monotonic() - self.calls.ended
-        if self.under_way - own >= HANGS_FROM and silent > HANGS_AFTER_SECONDS:
-            raise Unavailable(f"{self.under_way - own} requests are queued, and none has completed for {silent:.0f} s")
+        if self.in_flight - own >= STALL_MIN_REQUESTS and silent > STALL_SECONDS:
+            raise Unavailable(f"{self.in_flight - own} requests are queued, and none has completed for {silent:.0f} s")
         return self.model
 
     def ready(self) -> Model:
         """The model, while requests are welcome."""
-        if self.drains:
+        if self.is_draining:
             raise Unavailable("this server is stopping")
-        return self.free()
+        return self.admit()
 
-    async def answer(self, request: Request, read: Callable[[Model, Any], Asked]) -> Any:
+    async def predict(self, request: Request, read: Callable[[Model, Any], InferenceRequest]) -> Any:
         """Answers a request's body, which `read` makes rows of."""
 
-        def taken(model: Model, content: Any) -> tuple[Any, Asked]:
-            asked = read(model, content)
-            return model.taken.read(asked.rows), asked
+        def validate(model: Model, content: Any) -> tuple[Any, InferenceRequest]:
+            body = read(model, content)
+            return model.input_schema.read(body.rows), body
 
-        with self._held() as held:
-            part, asked = (await self._made(request, taken, held))[0]
+        with self._track() as held:
+            part, body = (await self._parse_body(request, validate, held))[0]
             assert self.calls is not None
             # The body is read, so the next message says that the caller has gone.
-            return await self.calls.ask(part, len(asked.rows), asked.finish, asked.outputs, request.receive)
+            return await self.calls.predict(part, len(body.rows), body.finish, body.outputs, request.receive)
 
-    async def made(self, request: Request, make: Callable[[Model, Any], Any]) -> tuple[Any, Model]:
+    async def parse_body(self, request: Request, make: Callable[[Model, Any], Any]) -> tuple[Any, Model]:
         """What `make` makes of a request's body, and the model that it was made for."""
-        with self._held() as held:
-            return await self._made(request, make, held)
+        with self._track() as held:
+            return await self._parse_body(request, make, held)
 
-    async def hold(self, answer: Awaitable[Any]) -> Any:
+    async def track(self, result_for: Awaitable[Any]) -> Any:
         """An answer that counts as under way until it is there."""
-        with self._held():
-            return await answer
+        with self._track():
+            return await result_for
 
     @contextlib.contextmanager
-    def _held(self) -> Iterator[list[int]]:
+    def _track(self) -> Iterator[list[int]]:
         """Counts a request, and the bytes that are put into the list."""
         held: list[int] = []
-        self.under_way += 1
+        self.in_flight += 1
         try:
             yield held
         finally:
-            self.under_way -= 1
-            self.bytes_under_way -= sum(held)
+            self.in_flight -= 1
+            self.bytes_in_flight -= sum(held)
 
-    async def _made(self, request: Request, make: Callable[[Model, Any], Any], held: list[int]) -> tuple[Any, Model]:
+    async def _parse_body(
+        self, request: Request, make: Callable[[Model, Any], Any], held: list[int]
+    ) -> tuple[Any, Model]:
         # The request counts already.
-        model = self.free(1)
+        model = self.admit(1)
         content = await self._read(request)
         held.append(len(content))
-        self.bytes_under_way += len(content)
+        self.bytes_in_flight += len(content)
         encoding = request.headers.get("content-encoding", "")
 
-        def made() -> Any:
-            return make(model, unpacked(content, encoding, self.largest_body_bytes))
+        def parse_body() -> Any:
+            return make(model, unpacked(content, encoding, self.max_body_bytes))
 
         # Others must not wait until a large one is read.
         is_small = len(content) <= SMALL_BYTES and not encoding
-        return (made() if is_small else await anyio.to_thread.run_sync(made)), model
+        return (parse_body() if is_small else await anyio.to_thread.run_sync(parse_body)), model
 
     async def _read(self, request: Request) -> bytearray:
         content = bytearray()
         async for chunk in request.stream():
             content += chunk
-            if len(content) > self.largest_body_bytes:
-                raise TooLarge(self.largest_body_bytes)
+            if len(content) > self.max_body_bytes:
+                raise TooLarge(self.max_body_bytes)
         return content
 
 
-class Asked:
+class InferenceRequest:
     """Rows of a request, the outputs that it wants, and what makes its answer of them."""
 
     def __init__(
@@ -164,6 +170,8 @@ class Asked:
         self.finish = finish
         self.outputs = outputs
 
-    def with_notes(self, notes: list[str]) -> Asked:
+    def with_notes(self, notes: list[str]) -> InferenceRequest:
         """The same request, whose response also says how its CSV was read."""
-        return Asked(self.rows, lambda answers: {**self.finish(answers), "notes": notes}, self.outputs)
+        return InferenceRequest(
+            self.rows, lambda predictions: {**self.finish(predictions), "notes": notes}, self.outputs
+        )

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 
 from ..._models.signatures import plain
-from ..schema.inputs import Refused
+from ..schema.inputs import InvalidRequest
 from .bodies import parsed
 
 TYPE_CHECKING = False
@@ -39,7 +39,7 @@ def datatype(dtype: str) -> str:
 
 
 # NumPy has no more.
-MOST_DIMENSIONS = 32
+MAX_DIMENSIONS = 32
 
 
 # The extension by which data follow the JSON as they lie in memory, and the header that tells where it ends.
@@ -54,20 +54,20 @@ class Request:
         tail = b""
         if json_length is not None:
             if not json_length.isdecimal() or int(json_length) > len(content):
-                raise Refused(f"{JSON_LENGTH} is {json_length!r}; the body has {len(content)} bytes")
+                raise InvalidRequest(f"{JSON_LENGTH} is {json_length!r}; the body has {len(content)} bytes")
             content, tail = bytes(content[: int(json_length)]), bytes(content[int(json_length) :])
         body = parsed(content)
         given = body.get("inputs") if isinstance(body, dict) else None
         if not isinstance(given, list) or not given:
-            raise Refused('the body has no inputs; give {"inputs": [{"name", "shape", "datatype", "data"}]}')
+            raise InvalidRequest('the body has no inputs; give {"inputs": [{"name", "shape", "datatype", "data"}]}')
         self.rows = _rows_of(_with_data(given, tail), side)
         self.id = body.get("id")
         outputs = body.get("outputs") or []
-        if not isinstance(outputs, list) or not all(isinstance(one, dict) and "name" in one for one in outputs):
-            raise Refused('outputs must be a list of objects with a name: [{"name": "output"}]')
+        if not isinstance(outputs, list) or not all(isinstance(item, dict) and "name" in item for item in outputs):
+            raise InvalidRequest('outputs must be a list of objects with a name: [{"name": "output"}]')
         self.is_binary = _parameter(body, "binary_data_output", False)
         # Each output's name, and whether its data are wanted as they lie in memory.
-        self.outputs = {str(one["name"]): _parameter(one, "binary_data", self.is_binary) for one in outputs}
+        self.outputs = {str(item["name"]): _parameter(item, "binary_data", self.is_binary) for item in outputs}
 
 
 def _parameter(holder: dict[str, Any], name: str, default: Any) -> Any:
@@ -82,11 +82,11 @@ def _with_data(given: list[Any], tail: bytes) -> list[Any]:
         size = _parameter(tensor, "binary_data_size", None) if isinstance(tensor, dict) else None
         if size is not None:
             if type(size) is not int or not 0 <= size <= len(tail):
-                raise Refused(f"binary_data_size is {size!r}; {len(tail)} bytes follow the JSON")
+                raise InvalidRequest(f"binary_data_size is {size!r}; {len(tail)} bytes follow the JSON")
             tensor, tail = {**tensor, "data": _unpacked(tail[:size], str(tensor.get("datatype")))}, tail[size:]
         tensors.append(tensor)
     if tail:
-        raise Refused(f"{len(tail)} bytes follow the JSON that no input's binary_data_size accounts for")
+        raise InvalidRequest(f"{len(tail)} bytes follow the JSON that no input's binary_data_size accounts for")
     return tensors
 
 
@@ -96,19 +96,19 @@ def _unpacked(data: bytes, kind: str) -> list[Any]:
     if kind != "BYTES":
         dtype = numpy.dtype(DATATYPES.get(kind, "uint8")).newbyteorder("<")
         if len(data) % dtype.itemsize:
-            raise Refused(f"{len(data)} bytes is not a multiple of the size of {kind}")
+            raise InvalidRequest(f"{len(data)} bytes is not a multiple of the size of {kind}")
         return numpy.frombuffer(data, dtype).tolist()  # type: ignore[no-any-return]
     # Each text after its length.
-    texts, place = [], 0
-    while place < len(data):
-        end = place + 4 + int.from_bytes(data[place : place + 4], "little")
+    texts, index = [], 0
+    while index < len(data):
+        end = index + 4 + int.from_bytes(data[index : index + 4], "little")
         if end > len(data):
-            raise Refused("the data of a BYTES input ends in the middle of a string")
+            raise InvalidRequest("the data of a BYTES input ends in the middle of a string")
         try:
-            texts.append(data[place + 4 : end].decode())
+            texts.append(data[index + 4 : end].decode())
         except UnicodeDecodeError as error:
-            raise Refused(f"the data of a BYTES input is not UTF-8: {error}") from error
-        place = end
+            raise InvalidRequest(f"the data of a BYTES input is not UTF-8: {error}") from error
+        index = end
     return texts
 
 
@@ -118,14 +118,14 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
     tensors = {}
     for tensor in given:
         if not isinstance(tensor, dict) or not {"name", "shape", "datatype", "data"} <= set(tensor):
-            raise Refused("each input needs name, shape, datatype and data")
+            raise InvalidRequest("each input needs name, shape, datatype and data")
         if tensor["datatype"] not in DATATYPES:
-            raise Refused(f"datatype {tensor['datatype']!r} is unknown; expected one of {', '.join(DATATYPES)}")
+            raise InvalidRequest(f"datatype {tensor['datatype']!r} is unknown; expected one of {', '.join(DATATYPES)}")
         tensors[str(tensor["name"])] = _nested(tensor)
     if len({len(rows) for rows in tensors.values()}) > 1:
-        raise Refused("the inputs differ in their first axis; give each row a value in every input")
+        raise InvalidRequest("the inputs differ in their first axis; give each row a value in every input")
     side = _of_records(side)
-    names = {str(one["name"]) for one in side.get("columns", [])} or set(side.get("fields", []))
+    names = {str(item["name"]) for item in side.get("columns", [])} or set(side.get("fields", []))
     if len(tensors) == 1 and set(tensors) != names:
         rows = next(iter(tensors.values()))
         # Clients that send lists give them a second axis.
@@ -136,7 +136,7 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
     return [dict(zip(tensors, row)) for row in zip(*tensors.values())]
 
 
-def taken(side: Optional[dict[str, Any]]) -> list[dict[str, Any]]:
+def input_metadata(side: Optional[dict[str, Any]]) -> list[dict[str, Any]]:
     """The tensors of a signature's inputs: records are sent field by field."""
     return described(_of_records(side), "input")
 
@@ -161,24 +161,24 @@ def _without_second_axis(rows: list[Any]) -> list[Any]:
 def _nested(tensor: dict[str, Any]) -> list[Any]:
     """The data as lists within lists, as the shape says."""
     shape, data = tensor["shape"], tensor["data"]
-    is_shape = isinstance(shape, list) and 0 < len(shape) <= MOST_DIMENSIONS
+    is_shape = isinstance(shape, list) and 0 < len(shape) <= MAX_DIMENSIONS
     if not is_shape or not all(type(size) is int and size > 0 for size in shape):
-        raise Refused(f"the shape of {tensor['name']} must be a list of 1 to {MOST_DIMENSIONS} sizes above 0")
+        raise InvalidRequest(f"the shape of {tensor['name']} must be a list of 1 to {MAX_DIMENSIONS} sizes above 0")
     if not isinstance(data, list):
-        raise Refused(f"the data of {tensor['name']} must be a list")
+        raise InvalidRequest(f"the data of {tensor['name']} must be a list")
     flat = data
     # Flat, or nested as the shape is: nothing between.
     for _ in shape[1:] if data and isinstance(data[0], list) else []:
         if not all(isinstance(part, list) for part in flat):
-            raise Refused(f"the data of {tensor['name']} is nested differently from its shape")
+            raise InvalidRequest(f"the data of {tensor['name']} is nested differently from its shape")
         flat = [value for part in flat for value in part]
     if any(isinstance(value, (list, dict)) for value in flat):
-        raise Refused(f"the data of {tensor['name']} is nested deeper than its shape says")
+        raise InvalidRequest(f"the data of {tensor['name']} is nested deeper than its shape says")
     count = 1
     for size in shape:
         count *= size
     if len(flat) != count:
-        raise Refused(f"{tensor['name']} has {len(flat)} values; its shape {shape} holds {count}")
+        raise InvalidRequest(f"{tensor['name']} has {len(flat)} values; its shape {shape} holds {count}")
     for size in reversed(shape[1:]):
         flat = [flat[at : at + size] for at in range(0, len(flat), size)]
     return flat
@@ -190,7 +190,8 @@ def described(side: Optional[dict[str, Any]], name: str) -> list[dict[str, Any]]
     kind = side.get("kind")
     if kind == "table":
         return [
-            {"name": one["name"], "datatype": datatype(one["dtype"].lower()), "shape": [-1]} for one in side["columns"]
+            {"name": item["name"], "datatype": datatype(item["dtype"].lower()), "shape": [-1]}
+            for item in side["columns"]
         ]
     if kind == "mapping":
         return [tensor for field, inner in side["fields"].items() for tensor in described(inner, field)]
@@ -207,30 +208,30 @@ def described(side: Optional[dict[str, Any]], name: str) -> list[dict[str, Any]]
     return [{"name": name, "datatype": types.get(str(leaf.get("dtype")), "BYTES"), "shape": shape}]
 
 
-def outputs(answer: Any, name: str) -> list[dict[str, Any]]:
+def outputs(result_for: Any, name: str) -> list[dict[str, Any]]:
     """An answer as tensors: one, or for a model that names its answers one for each."""
-    if isinstance(answer, dict) and answer or hasattr(answer, "columns"):
-        return [_output(one, str(field)) for field, one in answer.items()]
-    return [_output(answer, name)]
+    if isinstance(result_for, dict) and result_for or hasattr(result_for, "columns"):
+        return [_output(item, str(field)) for field, item in result_for.items()]
+    return [_output(result_for, name)]
 
 
-def _output(answer: Any, name: str) -> dict[str, Any]:
+def _output(result_for: Any, name: str) -> dict[str, Any]:
     """An answer as a tensor, of the type that the model gave it."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    if hasattr(answer, "detach"):
-        answer = answer.detach().cpu()
-        if str(answer.dtype) == "torch.bfloat16":
+    if hasattr(result_for, "detach"):
+        result_for = result_for.detach().cpu()
+        if str(result_for.dtype) == "torch.bfloat16":
             # NumPy has no such type.
-            answer = answer.float()
-    if hasattr(answer, "toarray"):
-        answer = answer.toarray()
+            result_for = result_for.float()
+    if hasattr(result_for, "toarray"):
+        result_for = result_for.toarray()
     try:
-        array = numpy.asarray(answer)
+        array = numpy.asarray(result_for)
     except ValueError:
         # Rows of different lengths.
-        array = numpy.empty(len(answer), dtype=object)
-        array[:] = answer
+        array = numpy.empty(len(result_for), dtype=object)
+        array[:] = result_for
     kind = datatype(str(array.dtype))
     data = plain(array.ravel())
     if kind == "BYTES":
@@ -238,12 +239,12 @@ def _output(answer: Any, name: str) -> dict[str, Any]:
     return {"name": name, "shape": list(array.shape) or [1], "datatype": kind, "data": data}
 
 
-def packed(told: dict[str, Any], wanted: dict[str, bool], is_default: bool) -> tuple[bytes, Optional[int]]:
+def packed(response: dict[str, Any], wanted: dict[str, bool], is_default: bool) -> tuple[bytes, Optional[int]]:
     """The body of an answer, and the length of its JSON where data follow that."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     tail = []
-    for tensor in told["outputs"]:
+    for tensor in response["outputs"]:
         if not wanted.get(tensor["name"], is_default):
             continue
         data, kind = tensor.pop("data"), tensor["datatype"]
@@ -255,5 +256,5 @@ def packed(told: dict[str, Any], wanted: dict[str, bool], is_default: bool) -> t
             content = numpy.array(values, dtype=numpy.dtype(DATATYPES[kind]).newbyteorder("<")).tobytes()
         tensor["parameters"] = {"binary_data_size": len(content)}
         tail.append(content)
-    head = json.dumps(told, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    head = json.dumps(response, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
     return b"".join([head, *tail]), len(head) if tail else None

@@ -18,13 +18,13 @@ PASS_CHARACTERS = 60
 PASS_CHARACTERS_OF_SKIPPED_PADDING = 5 * PASS_CHARACTERS
 
 
-def groups(lengths: list[int], most: int, pass_cost: int = PASS_CHARACTERS) -> list[list[int]]:
+def groups(lengths: list[int], limit: int, pass_cost: int = PASS_CHARACTERS) -> list[list[int]]:
     """The positions of texts of these lengths in groups of at most `most`, at the least cost of all passes together."""
     order = sorted(range(len(lengths)), key=lengths.__getitem__)
     # For the first so many in that order: their least cost, and where the last of their groups begins.
     best = [(0, 0)]
     for end, longest in enumerate(order, 1):
-        starts = range(max(0, end - most), end)
+        starts = range(max(0, end - limit), end)
         best.append(min((best[start][0] + pass_cost + (end - start) * lengths[longest], start) for start in starts))
     found, end = [], len(order)
     while end:
@@ -35,12 +35,12 @@ def groups(lengths: list[int], most: int, pass_cost: int = PASS_CHARACTERS) -> l
 
 
 def by_length(
-    texts: list[str], most: int, answer: Callable[[list[str]], Any], skips_padding: bool = False
+    texts: list[str], limit: int, result_for: Callable[[list[str]], Any], skips_padding: bool = False
 ) -> list[Any]:
     """The answers to texts in their order, asked for group by group."""
-    answers: list[Any] = [None] * len(texts)
+    predictions: list[Any] = [None] * len(texts)
     pass_cost = PASS_CHARACTERS_OF_SKIPPED_PADDING if skips_padding else PASS_CHARACTERS
-    for group in groups([len(text) for text in texts], most, pass_cost):
-        for position, one in zip(group, answer([texts[position] for position in group])):
-            answers[position] = one
-    return answers
+    for group in groups([len(text) for text in texts], limit, pass_cost):
+        for position, item in zip(group, result_for([texts[position] for position in group])):
+            predictions[position] = item
+    return predictions

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 TOKENS_BEFORE = 8
 
 
-class Written:
+class Completion:
     """What a model wrote."""
 
     def __init__(self, text: str, tokens: int, reason: str) -> None:
@@ -22,29 +22,29 @@ class Written:
         self.reason = reason
 
 
-class Text:
+class Generation:
     """One text to write: after which tokens, how many more at most, and until which words."""
 
     def __init__(
         self,
         prompt: list[int],
-        most_tokens: int,
+        max_tokens: int,
         stops: list[str],
-        tell: Callable[[str], None],
+        emit: Callable[[str], None],
         ended: threading.Event,
     ) -> None:
         self.prompt = prompt
-        self.most_tokens = most_tokens
+        self.max_tokens = max_tokens
         self.stops = stops
         # Gets each piece once it is certain.
-        self.tell = tell
+        self.emit = emit
         # Set when nobody wants the rest.
         self.ended = ended
         # What has been written, and how many of its letters have gone out. A later call of the model goes on from here.
         self.tokens: list[int] = []
-        self.told = 0
+        self.emitted = 0
         # Present once it is complete.
-        self.written: Optional[Written] = None
+        self.written: Optional[Completion] = None
 
     def length(self) -> int:
         """Tokens that the model has to read before it can go on."""
@@ -52,18 +52,18 @@ class Text:
 
     def tokens_left(self) -> int:
         """How many more it may get."""
-        return self.most_tokens - len(self.tokens)
+        return self.max_tokens - len(self.tokens)
 
 
-class Pen:
+class Detokenizer:
     """Makes text of tokens as they come. Holds back what may still become a stop word or another letter."""
 
-    def __init__(self, tokenizer: Any, text: Text, ends: set[Any]) -> None:
+    def __init__(self, tokenizer: Any, text: Generation, ends: set[Any]) -> None:
         self._tokenizer = tokenizer
         # Whether a text begins with a space is only seen behind another one.
         self._before = text.prompt[-TOKENS_BEFORE:]
         self._skipped = len(self._decoded([]))
-        self._asked = text
+        self._generation = text
         self._ends = ends
         self._text = self._decoded(text.tokens)[self._skipped :]
 
@@ -72,34 +72,34 @@ class Pen:
 
     def is_done(self) -> bool:
         """Whether nothing more is wanted. What others are written with goes on meanwhile."""
-        return self._asked.written is not None or self._asked.ended.is_set()
+        return self._generation.written is not None or self._generation.ended.is_set()
 
     def put(self, token: int) -> None:
         """The next token."""
         if self.is_done():
             self.end()
             return
-        self._asked.tokens.append(token)
-        self._text = self._decoded(self._asked.tokens)[self._skipped :]
-        stops = self._asked.stops
-        found = [place for place in (self._text.find(stop) for stop in stops) if place >= 0]
+        self._generation.tokens.append(token)
+        self._text = self._decoded(self._generation.tokens)[self._skipped :]
+        stops = self._generation.stops
+        found = [index for index in (self._text.find(stop) for stop in stops) if index >= 0]
         if found:
             self._text = self._text[: min(found)]
         if found or token in self._ends:
             self.end()
-        elif not self._asked.tokens_left():
+        elif not self._generation.tokens_left():
             self.end("length")
         # Half of a letter is decoded as this.
         elif not self._text.endswith("\ufffd"):
-            self._tell_until(len(self._text) - max((len(stop) - 1 for stop in stops), default=0))
+            self._emit_until(len(self._text) - max((len(stop) - 1 for stop in stops), default=0))
 
     def end(self, reason: str = "stop") -> None:
         """Completes the text, unless it is complete."""
-        if self._asked.written is None:
-            self._tell_until(len(self._text))
-            self._asked.written = Written(self._text, len(self._asked.tokens), reason)
+        if self._generation.written is None:
+            self._emit_until(len(self._text))
+            self._generation.written = Completion(self._text, len(self._generation.tokens), reason)
 
-    def _tell_until(self, place: int) -> None:
-        if place > self._asked.told:
-            self._asked.tell(self._text[self._asked.told : place])
-            self._asked.told = place
+    def _emit_until(self, index: int) -> None:
+        if index > self._generation.emitted:
+            self._generation.emit(self._text[self._generation.emitted : index])
+            self._generation.emitted = index

@@ -24,7 +24,7 @@ PROBE_TEXTS = ["a", "a good day to go out, and a bad day to stay in", "who is it
 ROUNDING = 1e-5
 
 
-def shorten(model: Any, tokenizer: Any) -> bool:
+def optimize(model: Any, tokenizer: Any) -> bool:
     """Makes a network for sequence classification skip unused tokens. False: it stays as it is."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -33,7 +33,7 @@ def shorten(model: Any, tokenizer: Any) -> bool:
     shortcut = _Shortcut(model)
     try:
         with torch.inference_mode():
-            holds = shortcut.try_out(tokenizer(PROBE_TEXTS, padding=True, return_tensors="pt"))
+            holds = shortcut.warm_up(tokenizer(PROBE_TEXTS, padding=True, return_tensors="pt"))
     except Exception:  # a tokenizer that cannot pad, or a network that takes other inputs
         holds = False
     if not holds:
@@ -54,7 +54,7 @@ class _Shortcut:
         # The shape of the call under way, and where its real and its first tokens are. Several threads may ask.
         self._call = threading.local()
 
-    def try_out(self, probe: Any) -> bool:
+    def warm_up(self, probe: Any) -> bool:
         """Installs itself, and says whether the network still answers the probe alike."""
         expected, layers = _answer_and_layers(self._model, probe)
         self._replace(self._model, self._network)
@@ -95,29 +95,29 @@ class _Shortcut:
         # Pipelines read the signature.
         module.forward = functools.wraps(module.forward)(functools.partial(by, module.forward))
 
-    def _network(self, usual: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+    def _network(self, original: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
         mask = named.get("attention_mask")
         # The classifier reads the first token even if the caller's mask hides it, so nothing is skipped then.
         if mask is None or mask.ndim != 2 or not mask[:, 0].all():
-            return usual(*arguments, **named)
+            return original(*arguments, **named)
         import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
         first = torch.arange(0, mask.numel(), mask.shape[1])
         self._call.positions = (mask.shape, mask.flatten().nonzero()[:, 0], first)
         try:
-            return usual(*arguments, **named)
+            return original(*arguments, **named)
         finally:
             self._call.positions = None
 
-    def _linear(self, layer: Any, usual: Callable[[Any], Any], states: Any) -> Any:
+    def _linear(self, layer: Any, original: Callable[[Any], Any], states: Any) -> Any:
         positions = getattr(self._call, "positions", None)
         if positions is None or states.shape[:-1] != positions[0]:
-            return usual(states)
+            return original(states)
         shape, real, first = positions
         used = first if layer in self._first_only else real
         if len(used) == shape.numel():
-            return usual(states)
-        computed = usual(states.flatten(0, 1).index_select(0, used))
+            return original(states)
+        computed = original(states.flatten(0, 1).index_select(0, used))
         result = computed.new_full((shape.numel(), computed.shape[1]), self._filler)
         return result.index_copy_(0, used, computed).view(*shape, -1)
 

@@ -22,22 +22,22 @@ AVERAGED_BY = {
     "ExtraTreesRegressor": "predict",
 }
 # With more rows the trees are what takes time, and a forest may spread them over threads.
-MOST_ROWS = 1024
+MAX_ROWS = 1024
 PROBE_ROWS = 32
 
 
-def shorten(model: Any) -> bool:
+def optimize(model: Any) -> bool:
     """Gives a forest the shortcut, also as the last step of a pipeline. False: the model stays as it is."""
     kind = type(model)
     if kind.__module__ == "sklearn.pipeline" and hasattr(model, "steps"):
-        return shorten(model.steps[-1][1])
+        return optimize(model.steps[-1][1])
     method = AVERAGED_BY.get(kind.__name__)
     if kind.__module__ != "sklearn.ensemble._forest" or method is None:
         return False
-    usual = getattr(model, method)
+    original = getattr(model, method)
     try:
-        direct = _direct(model, usual)
-        if model.n_outputs_ != 1 or not _agree(model, usual, direct):
+        direct = _direct(model, original)
+        if model.n_outputs_ != 1 or not _agree(model, original, direct):
             return False
     except Exception:  # another release of scikit-learn may lack any of it
         return False
@@ -45,14 +45,14 @@ def shorten(model: Any) -> bool:
     return True
 
 
-def _direct(forest: Any, usual: Callable[[Any], Any]) -> Callable[[Any], Any]:
+def _direct(forest: Any, original: Callable[[Any], Any]) -> Callable[[Any], Any]:
     trees = [tree.tree_ for tree in forest.estimators_]
     is_classifier = hasattr(forest, "classes_")
 
     def average(inputs: Any) -> Any:
         rows = forest._validate_X_predict(inputs)
-        if rows.shape[0] > MOST_ROWS:
-            return usual(inputs)
+        if rows.shape[0] > MAX_ROWS:
+            return original(inputs)
         # Added in the order of the trees, as the forest does, so that the last digit is the same too.
         total = trees[0].predict(rows)
         for tree in trees[1:]:
@@ -63,7 +63,7 @@ def _direct(forest: Any, usual: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return average
 
 
-def _agree(forest: Any, usual: Callable[[Any], Any], direct: Callable[[Any], Any]) -> bool:
+def _agree(forest: Any, original: Callable[[Any], Any], direct: Callable[[Any], Any]) -> bool:
     """Whether both answer alike to rows that are made of the first tree's thresholds, and so reach many leaves."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -73,6 +73,6 @@ def _agree(forest: Any, usual: Callable[[Any], Any], direct: Callable[[Any], Any
     with warnings.catch_warnings():
         # The rows have no names of columns.
         warnings.simplefilter("ignore", UserWarning)
-        expected, found = usual(rows), direct(rows)
+        expected, found = original(rows), direct(rows)
     # A forest with several threads adds in any order.
     return bool(expected.shape == found.shape and numpy.allclose(expected, found, rtol=1e-12, atol=0))

@@ -6,20 +6,20 @@ import copy
 import time
 from collections import deque
 
-from ..schema.inputs import Refused
-from .detokenizer import Pen
+from ..schema.inputs import InvalidRequest
+from .detokenizer import Detokenizer
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any, Optional
 
-    from .detokenizer import Text
+    from .detokenizer import Generation
 
 # Tokens of an answer whose caller sets no limit.
-MOST_TOKENS = 1024
+MAX_TOKENS = 1024
 # Texts that are written at once. Each step takes hardly longer for them than for one.
-MOST_TEXTS_TOGETHER = 32
+MAX_BATCH_TEXTS = 32
 # By how much of their range a network's scores may differ between one text and several: bfloat16 has eight bits, and
 # a network that mistakes where a text begins is off by half of the range.
 ROUNDING = 0.02
@@ -30,7 +30,7 @@ GREEDY = {"do_sample": False, "temperature": None, "top_p": None, "top_k": None}
 # Texts join by a new call of the model, which reads all texts again: that works with every kind of cache and every
 # release of Transformers. A call goes on this many times as long as its reading took, so a fifth of the time is lost
 # at most.
-WRITING_PER_READING = 4
+DECODE_TO_PREFILL_RATIO = 4
 # Settings of a model that count from the beginning of a call. With one of them a call is never cut short.
 COUNTED_BY_CALL = (
     "min_new_tokens",
@@ -41,7 +41,7 @@ COUNTED_BY_CALL = (
 )
 
 
-class Language:
+class TextGenerator:
     """A causal language model with its tokenizer."""
 
     def __init__(self, model: Any, tokenizer: Any, config: Any) -> None:
@@ -50,7 +50,7 @@ class Language:
         # How the model chooses its words where a request does not say it.
         self._config = config
         # Whether several texts can be written at once; tried before it serves.
-        self.writes_together = False
+        self.can_batch = False
 
     def tokens_of(self, text: str) -> list[int]:
         """The tokens of a prompt."""
@@ -59,47 +59,49 @@ class Language:
     def tokens_of_chat(self, messages: list[dict[str, str]]) -> list[int]:
         """The tokens of a conversation, up to where the model's answer begins."""
         if not getattr(self._tokenizer, "chat_template", None):
-            raise Refused("the model's tokenizer has no chat template; call /v1/completions with a prompt instead")
+            raise InvalidRequest(
+                "the model's tokenizer has no chat template; call /v1/completions with a prompt instead"
+            )
         try:
             text = self._tokenizer.apply_chat_template(messages, tokenize=False, add_generation_prompt=True)
         except Exception as error:  # a template raises what it likes about roles that it does not know
-            raise Refused(f"the model's chat template rejected these messages: {error}") from error
+            raise InvalidRequest(f"the model's chat template rejected these messages: {error}") from error
         return list(self._tokenizer(text, add_special_tokens=False)["input_ids"])
 
-    def room(self, prompt: list[int], wanted: Optional[int]) -> int:
+    def token_budget(self, prompt: list[int], wanted: Optional[int]) -> int:
         """How many tokens may follow the prompt; refuses a prompt that fills the model's context."""
         context = self._context()
-        left = context - len(prompt) if context is not None else MOST_TOKENS if wanted is None else wanted
+        left = context - len(prompt) if context is not None else MAX_TOKENS if wanted is None else wanted
         if not prompt or left <= 0:
             what = "is empty" if not prompt else f"has {len(prompt)} tokens; the model takes fewer than {context}"
-            raise Refused(f"the prompt {what}")
-        return int(min(left, MOST_TOKENS if wanted is None else wanted))
+            raise InvalidRequest(f"the prompt {what}")
+        return int(min(left, MAX_TOKENS if wanted is None else wanted))
 
-    def can_join(self, texts: list[Text], more: list[Text]) -> bool:
+    def can_join(self, texts: list[Generation], more: list[Generation]) -> bool:
         """Whether the model writes all of these at once: they need no more memory than its longest text alone."""
-        if not self.writes_together:
+        if not self.can_batch:
             return False
         every = [*texts, *more]
-        if self._counts_all_tokens() and len({one.length() for one in every}) > 1:
+        if self._counts_all_tokens() and len({item.length() for item in every}) > 1:
             return False
-        longest = max(one.length() for one in every) + max(one.tokens_left() for one in every)
-        return len(every) <= MOST_TEXTS_TOGETHER and len(every) * longest <= (self._context() or MOST_TOKENS)
+        longest = max(item.length() for item in every) + max(item.tokens_left() for item in every)
+        return len(every) <= MAX_BATCH_TEXTS and len(every) * longest <= (self._context() or MAX_TOKENS)
 
-    def most_at_once(self, rows: list[Any]) -> int:
+    def max_batch_size(self, rows: list[Any]) -> int:
         """How many prompts and conversations such as these the model answers at once, at its usual length."""
-        if not self.writes_together or self._counts_all_tokens():
+        if not self.can_batch or self._counts_all_tokens():
             return 1
-        asked = [self.tokens_of(row) if isinstance(row, str) else self.tokens_of_chat(row) for row in rows]
-        usual = getattr(self._config, "max_new_tokens", None) or MOST_TOKENS
-        fits = (self._context() or MOST_TOKENS) // (max(map(len, asked)) + usual)
-        return max(1, min(MOST_TEXTS_TOGETHER, fits))
+        requested = [self.tokens_of(row) if isinstance(row, str) else self.tokens_of_chat(row) for row in rows]
+        usual = getattr(self._config, "max_new_tokens", None) or MAX_TOKENS
+        fits = (self._context() or MAX_TOKENS) // (max(map(len, requested)) + usual)
+        return max(1, min(MAX_BATCH_TEXTS, fits))
 
     def _counts_all_tokens(self) -> bool:
         """Whether the choice of a word depends on all tokens before it, also on those that fill up a shorter prompt."""
-        penalty, least = (getattr(self._config, name, None) for name in ("repetition_penalty", "min_length"))
-        return penalty not in (None, 1.0) or bool(least)
+        penalty, minimum = (getattr(self._config, name, None) for name in ("repetition_penalty", "min_length"))
+        return penalty not in (None, 1.0) or bool(minimum)
 
-    def try_together(self) -> None:
+    def probe_batching(self) -> None:
         """Finds out whether the model writes the same beside other texts. Shorter ones are filled up on their left,
         and some networks count those places, too."""
         prompts = [self.tokens_of(text) for text in ("a", "a good day to go out, and", "who is it")]
@@ -110,21 +112,21 @@ class Language:
             alone = [self._scores([prompt])[0] for prompt in prompts]
         except Exception:  # an older release tells no scores, and some networks take one text at a time
             return
-        self.writes_together = all(
-            float((one - other).abs().max()) <= ROUNDING * float(one.max() - one.min())
-            for one, other in zip(alone, together)
+        self.can_batch = all(
+            float((item - other).abs().max()) <= ROUNDING * float(item.max() - item.min())
+            for item, other in zip(alone, together)
         )
 
     def _scores(self, prompts: list[list[int]]) -> Any:
         """How likely each token is to follow, before anything is chosen."""
-        told = self._generate(prompts, 1, {**GREEDY, "output_logits": True, "return_dict_in_generate": True})
-        return told.logits[0].float()
+        output = self._generate(prompts, 1, {**GREEDY, "output_logits": True, "return_dict_in_generate": True})
+        return output.logits[0].float()
 
     def write(
         self,
-        texts: list[Text],
+        texts: list[Generation],
         options: dict[str, Any],
-        more: Callable[[list[Text]], list[Text]],
+        more: Callable[[list[Generation]], list[Generation]],
         stepped: Callable[[], None],
     ) -> None:
         """Completes these texts, with as many at once as may be.
@@ -140,10 +142,10 @@ class Language:
         # When texts join depends on the clock, and a seed promises the same text each time.
         is_open = seed is None and not any(getattr(self._config, name, None) for name in COUNTED_BY_CALL)
         waiting = deque(_incomplete(texts))
-        batch: list[Text] = []
+        batch: list[Generation] = []
         ends = self._ends()
 
-        def next_joins(going: list[Text]) -> bool:
+        def next_joins(going: list[Generation]) -> bool:
             if is_open and not waiting:
                 waiting.extend(more(going))
             return bool(waiting) and self.can_join(going, [waiting[0]])
@@ -155,7 +157,7 @@ class Language:
         while waiting or batch:
             while not batch or next_joins(batch):
                 batch.append(waiting.popleft())
-            call = _Call([Pen(self._tokenizer, text, ends) for text in batch], stepped, cuts_call)
+            call = _Call([Detokenizer(self._tokenizer, text, ends) for text in batch], stepped, cuts_call)
             prompts = [text.prompt + text.tokens for text in batch]
             self._generate(prompts, max(text.tokens_left() for text in batch), options, call, call.is_done)
             batch = _incomplete(batch)
@@ -163,7 +165,7 @@ class Language:
     def _generate(
         self,
         prompts: list[list[int]],
-        most_tokens: int,
+        max_tokens: int,
         options: dict[str, Any],
         streamer: Any = None,
         is_done: Optional[Callable[[], list[bool]]] = None,
@@ -178,7 +180,7 @@ class Language:
         criteria = [lambda ids, scores, **_: torch.tensor(is_done(), device=ids.device)] if is_done else []
         config = copy.deepcopy(self._config)
         alone = {"num_beams": 1, "num_return_sequences": 1, "max_length": None, "pad_token_id": pad}
-        config.update(**alone, max_new_tokens=most_tokens, **options)
+        config.update(**alone, max_new_tokens=max_tokens, **options)
         with torch.inference_mode():
             return self._model.generate(
                 input_ids=torch.tensor(ids, device=self._model.device),
@@ -203,15 +205,17 @@ class Language:
         return set(found) if isinstance(found, list) else {found}
 
 
-def _incomplete(texts: list[Text]) -> list[Text]:
+def _incomplete(texts: list[Generation]) -> list[Generation]:
     return [text for text in texts if text.written is None]
 
 
 class _Call:
     """One call of the model: gives each text its own tokens, and cuts the call short when another text can join."""
 
-    def __init__(self, pens: list[Pen], stepped: Callable[[], None], another_joins: Callable[[], bool]) -> None:
-        self._pens = pens
+    def __init__(
+        self, detokenizers: list[Detokenizer], stepped: Callable[[], None], another_joins: Callable[[], bool]
+    ) -> None:
+        self._detokenizers = detokenizers
         self._stepped = stepped
         self._another_joins = another_joins
         self._began: Optional[float] = None
@@ -227,19 +231,19 @@ class _Call:
         if self._is_cut:
             return
         if self._open_from is None:
-            self._open_from = now + WRITING_PER_READING * (now - self._began)
-        for pen, token in zip(self._pens, tokens.reshape(-1).tolist()):
-            pen.put(token)
+            self._open_from = now + DECODE_TO_PREFILL_RATIO * (now - self._began)
+        for detokenizer, token in zip(self._detokenizers, tokens.reshape(-1).tolist()):
+            detokenizer.put(token)
         self._stepped()
         self._is_cut = now >= self._open_from and self._another_joins()
 
     def is_done(self) -> list[bool]:
         """For each text, whether this call writes no more of it."""
-        return [self._is_cut or pen.is_done() for pen in self._pens]
+        return [self._is_cut or detokenizer.is_done() for detokenizer in self._detokenizers]
 
     def end(self) -> None:
         """Called after the last token."""
         if not self._is_cut:
-            for pen in self._pens:
-                pen.end()
+            for detokenizer in self._detokenizers:
+                detokenizer.end()
             self._stepped()

@@ -9,12 +9,12 @@ import os
 
 from ..._models import introspection
 from ..._models.signatures import describe
-from ..answering import Answering
+from ..answering import Predictor
 from ..schema import media
-from ..schema.columns import Refused, kind_of
+from ..schema.columns import InvalidRequest, kind_of
 from . import encoders, question_answering
 from .bucketing import by_length
-from .generation import Language
+from .generation import TextGenerator
 from .truncation import TokenLimit
 
 TYPE_CHECKING = False
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 
 # Texts that go through a network at once, and characters of them when all are as long as the longest: more would take
 # memory that the model was not tried with. Networks look at no more than the first few hundred words.
-MOST_AT_ONCE, MOST_CHARACTERS, LONGEST_CHARACTERS = 64, 16_384, 2_048
-SOUND_TASKS = {"automatic-speech-recognition", "audio-classification", "zero-shot-audio-classification"}
+MAX_BATCH_SIZE, MAX_BATCH_CHARACTERS, MAX_TEXT_CHARACTERS = 64, 16_384, 2_048
+AUDIO_TASKS = {"automatic-speech-recognition", "audio-classification", "zero-shot-audio-classification"}
 CLASSIFYING_TASKS = {"text-classification", "sentiment-analysis"}
 # Tasks whose rows may go through the network at once, if that is found to answer alike.
-ALIKE_TASKS = {
+BATCHABLE_TASKS = {
     *CLASSIFYING_TASKS,
     *("token-classification", "ner", "fill-mask"),
     *("image-classification", "image-feature-extraction"),
@@ -37,13 +37,13 @@ CHAT = 'a conversation such as [{"role": "user", "content": "..."}]'
 RECORDS = {
     "question-answering": {"question": "who is it", "context": "it is a good day"},
     "table-question-answering": None,
-    "visual-question-answering": {"image": media.PICTURE, "question": "what is it"},
-    "document-question-answering": {"image": media.PICTURE, "question": "what is it"},
-    "zero-shot-image-classification": {"image": media.PICTURE, "candidate_labels": ["a day", "a night"]},
+    "visual-question-answering": {"image": media.IMAGE, "question": "what is it"},
+    "document-question-answering": {"image": media.IMAGE, "question": "what is it"},
+    "zero-shot-image-classification": {"image": media.IMAGE, "candidate_labels": ["a day", "a night"]},
 }
 
 
-def load(manifest: dict[str, Any], path: str) -> Answering:
+def load(manifest: dict[str, Any], path: str) -> Predictor:
     """Whatever `save_pretrained` has written there."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -69,28 +69,28 @@ def load(manifest: dict[str, Any], path: str) -> Answering:
 
         model = peft.PeftModel.from_pretrained(model, adapter)
     model = model.eval().to(device)
-    tokenizer = _preparation(transformers.AutoTokenizer, path, "tokenizer_config.json")
+    tokenizer = _load_preprocessor(transformers.AutoTokenizer, path, "tokenizer_config.json")
     task = task or manifest.get("task")
-    is_sound = task in SOUND_TASKS
+    is_audio = task in AUDIO_TASKS
     # A processor of several parts keeps them in a file of its own.
     files = "preprocessor_config.json", "processor_config.json"
-    kind = transformers.AutoFeatureExtractor if is_sound else transformers.AutoImageProcessor
-    preparation = _preparation(kind, path, *files)
-    pictures = None if is_sound else preparation
+    kind = transformers.AutoFeatureExtractor if is_audio else transformers.AutoImageProcessor
+    preprocessor = _load_preprocessor(kind, path, *files)
+    images = None if is_audio else preprocessor
     if task == "question-answering" and tokenizer is not None and not _has_task(task, transformers):
-        answer = question_answering.answering(model, tokenizer)
-        return Answering(lambda rows: [answer(**row) for row in rows], proposals=_proposals_of_records(task))
-    if task and (tokenizer is not None or preparation is not None):
+        result_for = question_answering.make_answerer(model, tokenizer)
+        return Predictor(lambda rows: [result_for(**row) for row in rows], candidates=_record_candidates(task))
+    if task and (tokenizer is not None or preprocessor is not None):
         pipeline = transformers.pipeline(
             task,
             model=model,
             tokenizer=tokenizer,
             device=device,
-            **{"feature_extractor" if is_sound else "image_processor": preparation},
+            **{"feature_extractor" if is_audio else "image_processor": preprocessor},
         )
         restore(pipeline, manifest.get("pipeline_options") or {})
-        return _pipeline(task, pipeline, _network(model, tokenizer, pictures, device))
-    return _network(model, tokenizer, pictures, device)
+        return _pipeline(task, pipeline, _network(model, tokenizer, images, device))
+    return _network(model, tokenizer, images, device)
 
 
 def _has_task(task: str, transformers: Any) -> bool:
@@ -102,7 +102,7 @@ def _has_task(task: str, transformers: Any) -> bool:
     return True
 
 
-def _proposals_of_records(task: str) -> list[introspection.Proposal]:
+def _record_candidates(task: str) -> list[introspection.InputCandidate]:
     """What a task of `RECORDS` is tried with, where anything is known."""
     record = RECORDS[task]
     return [(describe([record]), [record])] if record else []
@@ -122,33 +122,35 @@ def _precision(path: str, device: str) -> dict[str, Any]:
     return {"dtype" if int(transformers.__version__.partition(".")[0]) >= 5 else "torch_dtype": "auto"}
 
 
-def _preparation(kind: Any, path: str, *names: str) -> Any:
+def _load_preprocessor(kind: Any, path: str, *names: str) -> Any:
     """A tokenizer or the like, where one was saved."""
     return kind.from_pretrained(path) if any(os.path.exists(os.path.join(path, name)) for name in names) else None
 
 
 def _class_named(name: str, package: Any) -> Any:
     """The class of a model, from where it was defined or from the package, which may have moved it."""
-    place, _, kind = name.rpartition(".")
+    module_name, _, kind = name.rpartition(".")
     try:
-        return getattr(importlib.import_module(place), kind)
+        return getattr(importlib.import_module(module_name), kind)
     except (ImportError, AttributeError, ValueError):
         return getattr(package, kind, None)
 
 
-def _sentence_transformers(name: str, path: str, device: str) -> Answering:
+def _sentence_transformers(name: str, path: str, device: str) -> Predictor:
     import sentence_transformers  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     kind = name.rpartition(".")[2]
     if kind == "CrossEncoder":
         model = sentence_transformers.CrossEncoder(path, device=device)
         pairs = {"kind": "list", "items": {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}}}
-        proposals: list[introspection.Proposal] = [(pairs, [["a good day", "a bad day"]])]
-        return Answering(model.predict, proposals=proposals, answers_rows_alone=None, token_limit=_encoder_limit(model))
+        candidates: list[introspection.InputCandidate] = [(pairs, [["a good day", "a bad day"]])]
+        return Predictor(
+            model.predict, candidates=candidates, is_batch_invariant=None, token_limit=_encoder_limit(model)
+        )
     known = getattr(sentence_transformers, kind, None) if name.startswith("sentence_transformers.") else None
     model = (known or sentence_transformers.SentenceTransformer)(path, device=device)
     texts, limit = [introspection.TEXTS], _encoder_limit(model)
-    return Answering(model.encode, proposals=texts, answers_rows_alone=None, embed=model.encode, token_limit=limit)
+    return Predictor(model.encode, candidates=texts, is_batch_invariant=None, embed=model.encode, token_limit=limit)
 
 
 def _encoder_limit(model: Any) -> Optional[TokenLimit]:
@@ -174,93 +176,95 @@ def _classes(model: Any) -> Optional[list[Any]]:
     return list(model.config.id2label.values()) if is_classifier else None
 
 
-def _diffusers(path: str, device: str) -> Answering:
+def _diffusers(path: str, device: str) -> Predictor:
     import diffusers  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     pipeline = diffusers.DiffusionPipeline.from_pretrained(path).to(device)
     pipeline.set_progress_bar_config(disable=True)
 
     def predict(texts: Any) -> Any:
-        return media.written(pipeline(list(texts)).images)
+        return media.encode_images(pipeline(list(texts)).images)
 
-    return Answering(predict, proposals=[introspection.TEXTS])
+    return Predictor(predict, candidates=[introspection.TEXTS])
 
 
-def _at_once(rows: list[Any], most: int) -> int:
+def _batch_size(rows: list[Any], limit: int) -> int:
     """How many of these go through a network at once."""
     longest = max(len(row) if isinstance(row, str) else 1 for row in rows)
-    return max(1, min(most, len(rows), MOST_CHARACTERS // min(max(longest, 1), LONGEST_CHARACTERS)))
+    return max(1, min(limit, len(rows), MAX_BATCH_CHARACTERS // min(max(longest, 1), MAX_TEXT_CHARACTERS)))
 
 
-def _pipeline(task: str, pipeline: Any, network: Optional[Answering] = None) -> Answering:
+def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> Predictor:
     """A pipeline answers what is written or drawn; numbers go to the network itself, where there is one by itself."""
-    is_picture = "image" in task or task in ("object-detection", "depth-estimation", "mask-generation")
-    writes = task == "text-generation"
-    takes_chats = writes and bool(getattr(pipeline.tokenizer, "chat_template", None))
-    is_sound = task in SOUND_TASKS
+    is_image = "image" in task or task in ("object-detection", "depth-estimation", "mask-generation")
+    generates = task == "text-generation"
+    takes_chats = generates and bool(getattr(pipeline.tokenizer, "chat_template", None))
+    is_audio = task in AUDIO_TASKS
     # Rows that go through the network at once.
-    together = 1
+    max_batch_size = 1
     classifies_on_cpu = task in CLASSIFYING_TASKS and pipeline.device.type == "cpu"
-    skips_padding = classifies_on_cpu and encoders.shorten(pipeline.model, pipeline.tokenizer)
+    skips_padding = classifies_on_cpu and encoders.optimize(pipeline.model, pipeline.tokenizer)
 
-    def asked(row: Any) -> Any:
+    def decode_row(row: Any) -> Any:
         if takes_chats and not isinstance(row, str) and not _is_chat(row):
-            raise Refused(f"a row is {kind_of(row)}; it must be text or {CHAT}")
+            raise InvalidRequest(f"a row is {kind_of(row)}; it must be text or {CHAT}")
         # Pipelines take text for an address or a file here, and would fetch it.
         if isinstance(row, dict):
-            return {name: media.picture(value) if name in ("image", "images") else value for name, value in row.items()}
-        return media.picture(row) if is_picture else media.sound(row) if is_sound else row
+            return {name: media.image(value) if name in ("image", "images") else value for name, value in row.items()}
+        return media.image(row) if is_image else media.audio(row) if is_audio else row
 
     def predict(rows: Any) -> Any:
         if network is not None and (isinstance(rows, dict) or hasattr(rows, "dtype") and rows.dtype.kind in "iuf"):
             return network.predict(rows)
-        rows = [asked(row) for row in rows]
+        rows = [decode_row(row) for row in rows]
         if task in RECORDS or task == "zero-shot-classification" and isinstance(rows[0], dict):
-            return media.written([pipeline(**row) for row in rows])
+            return media.encode_images([pipeline(**row) for row in rows])
         size = 1
-        if together > 1:
-            size = _at_once(rows, together) if language is None else language.most_at_once(rows)
+        if max_batch_size > 1:
+            size = _batch_size(rows, max_batch_size) if language is None else language.max_batch_size(rows)
         if size > 1 and classifies_on_cpu and set(map(type, rows)) == {str}:
-            answers = by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts)), skips_padding)
-            return media.written(answers)
-        answers = pipeline(rows, batch_size=size) if size > 1 else pipeline(rows)
+            predictions = by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts)), skips_padding)
+            return media.encode_images(predictions)
+        predictions = pipeline(rows, batch_size=size) if size > 1 else pipeline(rows)
         # Some answer a list of one as if it were none.
-        return media.written(answers if isinstance(answers, list) and len(answers) == len(rows) else [answers])
+        return media.encode_images(
+            predictions if isinstance(predictions, list) and len(predictions) == len(rows) else [predictions]
+        )
 
-    proposals = [introspection.TEXTS]
+    candidates = [introspection.TEXTS]
     if task in RECORDS:
-        proposals = _proposals_of_records(task)
+        candidates = _record_candidates(task)
     elif task == "zero-shot-classification":
         # Its classes may come with each text.
         record = {"sequences": "a good day", "candidate_labels": ["good", "bad"]}
-        proposals.append((describe([record]), [record]))
+        candidates.append((describe([record]), [record]))
     elif task == "fill-mask":
-        proposals = [(introspection.TEXTS[0], [f"a good {pipeline.tokenizer.mask_token}"])]
-    elif is_picture:
-        proposals = [(introspection.TEXTS[0], [media.PICTURE])]
-    elif is_sound:
-        proposals = [(introspection.TEXTS[0], [media.SOUND])]
+        candidates = [(introspection.TEXTS[0], [f"a good {pipeline.tokenizer.mask_token}"])]
+    elif is_image:
+        candidates = [(introspection.TEXTS[0], [media.IMAGE])]
+    elif is_audio:
+        candidates = [(introspection.TEXTS[0], [media.AUDIO])]
     if takes_chats:
-        proposals = [({"kind": "list", "items": None, "alike": False}, introspection.TEXTS[1])]
+        candidates = [({"kind": "list", "items": None, "alike": False}, introspection.TEXTS[1])]
     language = None
-    if writes:
-        language = Language(pipeline.model, pipeline.tokenizer, _generation(pipeline))
+    if generates:
+        language = TextGenerator(pipeline.model, pipeline.tokenizer, _generation(pipeline))
         # An answer follows its prompt, so that a shorter one is filled up on its left.
         pipeline.tokenizer.padding_side = "left"
         if pipeline.tokenizer.pad_token is None:
             pipeline.tokenizer.pad_token = pipeline.tokenizer.eos_token
 
-    def widen(rows: int) -> None:
-        nonlocal together
-        together = rows
+    def set_batch_size(rows: int) -> None:
+        nonlocal max_batch_size
+        max_batch_size = rows
 
     can_pad = getattr(getattr(pipeline, "tokenizer", None), "pad_token", None) is not None
-    return Answering(
+    return Predictor(
         predict,
-        proposals=proposals,
+        candidates=candidates,
         # Of those that write, each answer is as long as it happens to be.
-        answers_rows_alone=None if task in ALIKE_TASKS and (is_picture or can_pad) else False,
-        widen=widen,
+        is_batch_invariant=None if task in BATCHABLE_TASKS and (is_image or can_pad) else False,
+        set_batch_size=set_batch_size,
         language=language,
         token_limit=_pipeline_limit(task, pipeline),
         classes=_classes(pipeline.model) if task in CLASSIFYING_TASKS else None,
@@ -268,7 +272,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Answering] = None) -> 
 
 
 def _is_chat(row: Any) -> bool:
-    return isinstance(row, list) and bool(row) and all(isinstance(one, dict) and "role" in one for one in row)
+    return isinstance(row, list) and bool(row) and all(isinstance(item, dict) and "role" in item for item in row)
 
 
 def _generation(pipeline: Any) -> Any:
@@ -283,66 +287,66 @@ def _generation(pipeline: Any) -> Any:
     return config
 
 
-def _network(model: Any, tokenizer: Any, pictures: Any, device: str) -> Answering:
+def _network(model: Any, tokenizer: Any, images: Any, device: str) -> Predictor:
     """A network by itself, with what prepares its texts or pictures where it has that."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    writes = getattr(model.config, "is_encoder_decoder", False) and type(model).__name__.endswith(
+    generates = getattr(model.config, "is_encoder_decoder", False) and type(model).__name__.endswith(
         "ForConditionalGeneration"
     )
     classifies_on_cpu = device == "cpu" and type(model).__name__.endswith("ForSequenceClassification")
-    skips_padding = classifies_on_cpu and tokenizer is not None and encoders.shorten(model, tokenizer)
+    skips_padding = classifies_on_cpu and tokenizer is not None and encoders.optimize(model, tokenizer)
 
-    def states(asked: dict[str, Any]) -> Any:
+    def states(requested: dict[str, Any]) -> Any:
         with torch.inference_mode():
-            if writes and tokenizer is not None and "decoder_input_ids" not in asked:
-                ids = model.generate(**{name: tensor.to(device) for name, tensor in asked.items()})
+            if generates and tokenizer is not None and "decoder_input_ids" not in requested:
+                ids = model.generate(**{name: tensor.to(device) for name, tensor in requested.items()})
                 return [{"generated_text": text} for text in tokenizer.batch_decode(ids, skip_special_tokens=True)]
-            answer = model(**{name: tensor.to(device) for name, tensor in asked.items()})
-        logits = getattr(answer, "logits", None)
+            result_for = model(**{name: tensor.to(device) for name, tensor in requested.items()})
+        logits = getattr(result_for, "logits", None)
         if logits is None or logits.ndim != 2:
-            return logits if logits is not None else answer[0]
+            return logits if logits is not None else result_for[0]
         return classified(logits.float(), model.config)
 
     def predict(inputs: Any) -> Any:
-        if pictures is not None and not isinstance(inputs, dict) and isinstance(inputs[0], str):
-            return states(pictures([media.picture(row) for row in inputs], return_tensors="pt"))
+        if images is not None and not isinstance(inputs, dict) and isinstance(inputs[0], str):
+            return states(images([media.image(row) for row in inputs], return_tensors="pt"))
         if isinstance(inputs, dict) or not isinstance(inputs[0], str):
             import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
             given = inputs if isinstance(inputs, dict) else {model.main_input_name: inputs}
             return states({name: torch.as_tensor(numpy.asarray(numbers)) for name, numbers in given.items()})
         if tokenizer is None:
-            raise Refused("the model was registered without a tokenizer: send token ids instead of text")
+            raise InvalidRequest("the model was registered without a tokenizer: send token ids instead of text")
         texts = list(inputs)
         # Without a token for padding, texts of different lengths cannot go through at once.
-        size = _at_once(texts, MOST_AT_ONCE) if tokenizer.pad_token is not None else 1
+        size = _batch_size(texts, MAX_BATCH_SIZE) if tokenizer.pad_token is not None else 1
 
-        def answer(part: list[str]) -> Any:
+        def result_for(part: list[str]) -> Any:
             return states(tokenizer(part, padding=size > 1, truncation=True, return_tensors="pt"))
 
         # Other networks answer for each token, so that their answers are as long as the longest text beside them.
         if classifies_on_cpu:
-            return by_length(texts, size, answer, skips_padding)
-        answers = [answer(texts[place : place + size]) for place in range(0, len(texts), size)]
-        if len(answers) == 1:
-            return answers[0]
-        return [row for part in answers for row in (part if isinstance(part, list) else part.tolist())]
+            return by_length(texts, size, result_for, skips_padding)
+        predictions = [result_for(texts[position : position + size]) for position in range(0, len(texts), size)]
+        if len(predictions) == 1:
+            return predictions[0]
+        return [row for part in predictions for row in (part if isinstance(part, list) else part.tolist())]
 
     if tokenizer is not None:
-        return Answering(
+        return Predictor(
             predict,
-            proposals=[introspection.TEXTS],
-            answers_rows_alone=None if tokenizer.pad_token else False,
+            candidates=[introspection.TEXTS],
+            is_batch_invariant=None if tokenizer.pad_token else False,
             token_limit=TokenLimit(tokenizer),
             classes=_classes(model),
         )
-    if pictures is not None:
-        return Answering(predict, proposals=[(introspection.TEXTS[0], [media.PICTURE])], answers_rows_alone=None)
+    if images is not None:
+        return Predictor(predict, candidates=[(introspection.TEXTS[0], [media.IMAGE])], is_batch_invariant=None)
     hint = "it accepts only token ids; register it again with tokenizer=, or as a pipeline"
     if getattr(model, "main_input_name", "input_ids") != "input_ids":
         hint = "it has no preprocessor; register it again with its processor as tokenizer="
-    return Answering(predict, proposals=[], hint=f"{hint}, or with preprocessed input as example=")
+    return Predictor(predict, candidates=[], hint=f"{hint}, or with preprocessed input as example=")
 
 
 def classified(logits: Any, config: Any) -> Any:
@@ -354,10 +358,10 @@ def classified(logits: Any, config: Any) -> Any:
     if problem == "multi_label_classification":
         rows = logits.sigmoid().tolist()
         named = [[{"label": labels.get(at, at), "score": score} for at, score in enumerate(row)] for row in rows]
-        return [sorted(row, key=lambda one: -one["score"]) for row in named]
+        return [sorted(row, key=lambda item: -item["score"]) for row in named]
     scores = logits.softmax(dim=1)
     best = scores.argmax(dim=1).tolist()
-    return [{"label": labels.get(one, one), "score": float(row[one])} for one, row in zip(best, scores)]
+    return [{"label": labels.get(item, item), "score": float(row[item])} for item, row in zip(best, scores)]
 
 
 def restore(pipeline: Any, options: dict[str, Any]) -> None:
@@ -365,8 +369,8 @@ def restore(pipeline: Any, options: dict[str, Any]) -> None:
     for part in ("preprocess", "forward", "postprocess"):
         for name, value in (options.get(part) or {}).items():
             if isinstance(value, dict) and set(value) == {"enumeration", "member"}:
-                place, _, kind = value["enumeration"].rpartition(".")
-                value = getattr(importlib.import_module(place), kind)[value["member"]]
+                module_name, _, kind = value["enumeration"].rpartition(".")
+                value = getattr(importlib.import_module(module_name), kind)[value["member"]]
             getattr(pipeline, f"_{part}_params")[name] = value
     generation = options.get("generation") or {}
     if hasattr(pipeline, "_generate_kwargs"):

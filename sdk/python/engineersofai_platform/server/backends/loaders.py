@@ -8,7 +8,7 @@ import os
 
 from ..._errors import PlatformError
 from ..._models.signatures import describe
-from ..answering import Answering, of_object
+from ..answering import Predictor, of_object
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -23,19 +23,19 @@ def _numbers(value: Any) -> Any:
     return value if hasattr(value, "columns") else numpy.asarray(value)
 
 
-def _skops(manifest: dict[str, Any], path: str) -> Answering:
+def _skops(manifest: dict[str, Any], path: str) -> Predictor:
     import skops.io  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     return of_object(skops.io.load(path, trusted=skops.io.get_untrusted_types(file=path)))
 
 
-def _joblib(manifest: dict[str, Any], path: str) -> Answering:
+def _joblib(manifest: dict[str, Any], path: str) -> Predictor:
     import joblib  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     return of_object(joblib.load(path))
 
 
-def _pickle(manifest: dict[str, Any], path: str) -> Answering:
+def _pickle(manifest: dict[str, Any], path: str) -> Predictor:
     import pickle
 
     # Written by cloudpickle, it is read by pickle with cloudpickle installed.
@@ -43,7 +43,7 @@ def _pickle(manifest: dict[str, Any], path: str) -> Answering:
         return of_object(pickle.load(file))
 
 
-def _xgboost(manifest: dict[str, Any], path: str) -> Answering:
+def _xgboost(manifest: dict[str, Any], path: str) -> Predictor:
     import xgboost  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     name = manifest.get("loads_as") or str(manifest.get("class")).rpartition(".")[2]
@@ -62,13 +62,13 @@ def _xgboost(manifest: dict[str, Any], path: str) -> Answering:
     def probabilities(inputs: Any) -> Any:
         return model.predict_proba(_numbers(inputs))
 
-    return Answering(
+    return Predictor(
         predict,
         model,
         # Its linear booster adds up products.
-        answers_rows_alone="gblinear" not in str(getattr(model, "booster", "")),
+        is_batch_invariant="gblinear" not in str(getattr(model, "booster", "")),
         probabilities=probabilities if hasattr(model, "predict_proba") else None,
-        judges_input=True,
+        validates_input=True,
     )
 
 
@@ -82,7 +82,7 @@ def _saved_by(path: str, xgboost: Any) -> Any:
         return xgboost.Booster
 
 
-def _lightgbm(manifest: dict[str, Any], path: str) -> Answering:
+def _lightgbm(manifest: dict[str, Any], path: str) -> Predictor:
     import lightgbm  # type: ignore[import-not-found, import-untyped, unused-ignore]
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -98,27 +98,27 @@ def _lightgbm(manifest: dict[str, Any], path: str) -> Answering:
         found = scores(inputs)
         # A classifier of two has one score, that of the second.
         chosen = (found > 0.5).astype(int) if found.ndim == 1 else found.argmax(axis=1)
-        return [classes[one] for one in chosen]  # type: ignore[index]
+        return [classes[item] for item in chosen]  # type: ignore[index]
 
     def probabilities(inputs: Any) -> Any:
         found = scores(inputs)
         return numpy.stack([1 - found, found], axis=1) if found.ndim == 1 else found
 
     if not classes:
-        return Answering(scores, booster, answers_rows_alone=True, judges_input=True)
-    return Answering(predict, booster, answers_rows_alone=True, probabilities=probabilities, judges_input=True)
+        return Predictor(scores, booster, is_batch_invariant=True, validates_input=True)
+    return Predictor(predict, booster, is_batch_invariant=True, probabilities=probabilities, validates_input=True)
 
 
-def _torch(manifest: dict[str, Any], path: str) -> Answering:
+def _torch(manifest: dict[str, Any], path: str) -> Predictor:
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     device = "cuda" if torch.cuda.is_available() else "cpu"
-    proposals = None
+    candidates = None
     if manifest.get("format") == "pt2" or path.endswith(".pt2"):
         program = torch.export.load(path)
         model = program.module()
         # It was exported by an example, and keeps it.
-        proposals = _of_tensors(*(program.example_inputs or ((), {})))
+        candidates = _of_tensors(*(program.example_inputs or ((), {})))
     elif manifest.get("format") == "torchscript":
         model = torch.jit.load(path, map_location=device)
     else:
@@ -155,7 +155,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Answering:
                 return model(**{name: tensor_of(numbers) for name, numbers in inputs.items()})
             return model(tensor_of(inputs))
 
-    return Answering(predict, model, proposals=proposals, answers_rows_alone=None)
+    return Predictor(predict, model, candidates=candidates, is_batch_invariant=None)
 
 
 def _of_tensors(positional: Any, named: dict[str, Any]) -> Any:
@@ -165,7 +165,7 @@ def _of_tensors(positional: Any, named: dict[str, Any]) -> Any:
     return []
 
 
-def _keras(manifest: dict[str, Any], path: str) -> Answering:
+def _keras(manifest: dict[str, Any], path: str) -> Predictor:
     os.environ.setdefault("KERAS_BACKEND", str(manifest.get("backend") or "tensorflow"))
     import keras  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -181,7 +181,7 @@ def _keras(manifest: dict[str, Any], path: str) -> Answering:
             return model.predict({name: _numbers(numbers) for name, numbers in inputs.items()}, verbose=0)
         return model.predict(_numbers(inputs), verbose=0)
 
-    return Answering(predict, model, answers_rows_alone=None)
+    return Predictor(predict, model, is_batch_invariant=None)
 
 
 def _own(manifest: dict[str, Any]) -> dict[str, Any]:
@@ -189,43 +189,43 @@ def _own(manifest: dict[str, Any]) -> dict[str, Any]:
     found = {}
     for source in manifest.get("sources") or []:
         module = importlib.import_module(source["module"])
-        for name, one in vars(module).items():
-            if getattr(one, "__module__", None) == module.__name__ and callable(one):
-                found[name] = one
+        for name, item in vars(module).items():
+            if getattr(item, "__module__", None) == module.__name__ and callable(item):
+                found[name] = item
     return found
 
 
-def _saved_model(manifest: dict[str, Any], path: str) -> Answering:
+def _saved_model(manifest: dict[str, Any], path: str) -> Predictor:
     import tensorflow  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     model = tensorflow.saved_model.load(path)
     if callable(model):
-        return Answering(lambda inputs: model(tensorflow.convert_to_tensor(_numbers(inputs))), answers_rows_alone=None)
+        return Predictor(lambda inputs: model(tensorflow.convert_to_tensor(_numbers(inputs))), is_batch_invariant=None)
     # What was exported for serving has signatures instead, each a function of named tensors.
     signature = model.signatures["serving_default"]
     wanted = signature.structured_input_signature[1]
 
     def predict(inputs: Any) -> Any:
         given = inputs if isinstance(inputs, dict) else {next(iter(wanted)): inputs}
-        fed = {name: tensorflow.convert_to_tensor(_numbers(given[name]), one.dtype) for name, one in wanted.items()}
+        fed = {name: tensorflow.convert_to_tensor(_numbers(given[name]), item.dtype) for name, item in wanted.items()}
         return next(iter(signature(**fed).values()))
 
-    return Answering(predict, answers_rows_alone=None)
+    return Predictor(predict, is_batch_invariant=None)
 
 
-def _transformers(manifest: dict[str, Any], path: str) -> Answering:
+def _transformers(manifest: dict[str, Any], path: str) -> Predictor:
     from . import huggingface
 
     return huggingface.load(manifest, path)
 
 
-def _mlflow(manifest: dict[str, Any], path: str) -> Answering:
+def _mlflow(manifest: dict[str, Any], path: str) -> Predictor:
     from . import mlflow_model
 
     return mlflow_model.load(manifest, path)
 
 
-def _onnx(manifest: dict[str, Any], path: str) -> Answering:
+def _onnx(manifest: dict[str, Any], path: str) -> Predictor:
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
     import onnxruntime  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -238,31 +238,33 @@ def _onnx(manifest: dict[str, Any], path: str) -> Answering:
         "tensor(string)": "object",
     }
 
-    def answers(inputs: Any) -> list[Any]:
+    def run(inputs: Any) -> list[Any]:
         given = inputs if isinstance(inputs, dict) else {wanted[0].name: inputs}
         if hasattr(inputs, "columns") and len(wanted) > 1:
             # Each column by itself, as a table of one.
-            given = {one.name: inputs[[one.name]] for one in wanted}
-        fed = {one.name: numpy.asarray(given[one.name], dtype=types.get(one.type, one.type[7:-1])) for one in wanted}
+            given = {item.name: inputs[[item.name]] for item in wanted}
+        fed = {
+            item.name: numpy.asarray(given[item.name], dtype=types.get(item.type, item.type[7:-1])) for item in wanted
+        }
         return session.run(None, fed)  # type: ignore[no-any-return]
 
     def probabilities(inputs: Any) -> Any:
-        scores = answers(inputs)[1]
+        scores = run(inputs)[1]
         # Converters of scikit-learn's models write a table of class and share for each row.
         return [list(row.values()) for row in scores] if isinstance(scores, list) else scores
 
-    outputs = [one.name for one in session.get_outputs()]
+    outputs = [item.name for item in session.get_outputs()]
     is_classifier = len(outputs) == 2 and "label" in outputs[0] and "prob" in outputs[1]
     # A classifier's first output is the class, its second the scores.
-    return Answering(
-        lambda inputs: answers(inputs)[0],
+    return Predictor(
+        lambda inputs: run(inputs)[0],
         session,
-        answers_rows_alone=None,
+        is_batch_invariant=None,
         probabilities=probabilities if is_classifier else None,
     )
 
 
-LOADERS: dict[str, Callable[[dict[str, Any], str], Answering]] = {
+LOADERS: dict[str, Callable[[dict[str, Any], str], Predictor]] = {
     "skops": _skops,
     "joblib": _joblib,
     "pickle": _pickle,

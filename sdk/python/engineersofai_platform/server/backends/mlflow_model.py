@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 from ..._models.signatures import describe, sample
-from ..answering import Answering
+from ..answering import Predictor
 from ..schema.inputs import example_body, rows_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-    from ..._models.introspection import Proposal
+    from ..._models.introspection import InputCandidate
 
 
-def load(manifest: dict[str, Any], path: str) -> Answering:
+def load(manifest: dict[str, Any], path: str) -> Predictor:
     """A model of any flavor, by the function that all of them have."""
     import mlflow.pyfunc  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     model = mlflow.pyfunc.load_model(path)
-    return Answering(
-        model.predict, proposals=_proposals(model.metadata, path), answers_rows_alone=None, classes=_classes(model)
+    return Predictor(
+        model.predict, candidates=_candidates(model.metadata, path), is_batch_invariant=None, classes=_classes(model)
     )
 
 
@@ -30,7 +30,7 @@ def _classes(model: Any) -> Any:
         return None
 
 
-def _proposals(metadata: Any, path: str) -> Optional[list[Proposal]]:
+def _candidates(metadata: Any, path: str) -> Optional[list[InputCandidate]]:
     """The example that it was logged with, or a row of its signature."""
     example = metadata.load_input_example(path)
     if isinstance(example, tuple):

@@ -9,53 +9,55 @@ if TYPE_CHECKING:
 
 # As the pipeline has them: tokens of question and text that are read at once, by how many such parts overlap, tokens
 # of an answer, and the candidates that are looked at.
-MOST_TOKENS, OVERLAP, LONGEST_ANSWER, CANDIDATES = 384, 128, 15, 12
+MAX_TOKENS, OVERLAP, MAX_ANSWER_TOKENS, CANDIDATES = 384, 128, 15, 12
 
 
-def answering(model: Any, tokenizer: Any) -> Callable[..., dict[str, Any]]:
+def make_answerer(model: Any, tokenizer: Any) -> Callable[..., dict[str, Any]]:
     """What answers one question about one text."""
 
-    def answer(question: str, context: str) -> dict[str, Any]:
+    def result_for(question: str, context: str) -> dict[str, Any]:
         import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
         is_question_first = tokenizer.padding_side == "right"
-        most = min(tokenizer.model_max_length, MOST_TOKENS)
+        limit = min(tokenizer.model_max_length, MAX_TOKENS)
         parts = tokenizer(
             *((question, context) if is_question_first else (context, question)),
             truncation="only_second" if is_question_first else "only_first",
-            max_length=most,
-            stride=min(most // 2, OVERLAP),
+            max_length=limit,
+            stride=min(limit // 2, OVERLAP),
             return_overflowing_tokens=True,
         )
         side = 1 if is_question_first else 0
         found: dict[str, dict[str, Any]] = {}
         for at in range(len(parts["input_ids"])):
-            asked = {name: torch.tensor([parts[name][at]], device=model.device) for name in tokenizer.model_input_names}
+            requested = {
+                name: torch.tensor([parts[name][at]], device=model.device) for name in tokenizer.model_input_names
+            }
             with torch.inference_mode():
-                told = model(**asked)
+                output = model(**requested)
             # An answer lies in the text. Some models point to their first token where there is none.
-            is_first = asked["input_ids"][0].cpu() == tokenizer.cls_token_id
-            is_open = torch.tensor([one == side for one in parts.sequence_ids(at)]) | is_first
+            is_first = requested["input_ids"][0].cpu() == tokenizer.cls_token_id
+            is_open = torch.tensor([item == side for item in parts.sequence_ids(at)]) | is_first
             begins, ends = (
                 logits[0].float().cpu().masked_fill(~is_open, -10_000).softmax(0).masked_fill(is_first, 0)
-                for logits in (told.start_logits, told.end_logits)
+                for logits in (output.start_logits, output.end_logits)
             )
-            scores = torch.outer(begins, ends).triu().tril(LONGEST_ANSWER - 1)
+            scores = torch.outer(begins, ends).triu().tril(MAX_ANSWER_TOKENS - 1)
             best = scores.flatten().topk(min(CANDIDATES, scores.numel()))
-            for score, place in zip(best.values.tolist(), best.indices.tolist()):
-                begin, end = divmod(place, scores.shape[1])
+            for score, index in zip(best.values.tolist(), best.indices.tolist()):
+                begin, end = divmod(index, scores.shape[1])
                 if parts.sequence_ids(at)[begin] != side or parts.sequence_ids(at)[end] != side:
                     continue
-                start, stop = _place_of(parts[at], begin, end, side)
+                start, stop = _character_span(parts[at], begin, end, side)
                 text = context[start:stop]
                 known = found.setdefault(text.lower(), {"score": 0.0, "start": start, "end": stop, "answer": text})
                 known["score"] += score
-        return max(found.values(), key=lambda one: float(one["score"]))
+        return max(found.values(), key=lambda item: float(item["score"]))
 
-    return answer
+    return result_for
 
 
-def _place_of(encoding: Any, begin: int, end: int, side: int) -> tuple[int, int]:
+def _character_span(encoding: Any, begin: int, end: int, side: int) -> tuple[int, int]:
     """Where tokens lie in the text, whole words where the tokenizer knows them."""
     try:
         words = [encoding.word_to_chars(encoding.token_to_word(at), sequence_index=side) for at in (begin, end)]

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from typing import Any
 
 # N. Siddiqi, Credit Risk Scorecards (2006): below 0.1 no change to speak of, above 0.25 a shift.
-WATCH = 0.1
-MOVED = 0.25
+PSI_WARNING = 0.1
+PSI_DRIFT = 0.25
 # Tests of significance find any difference in many rows, however small: from here on its size is told.
-MOST_TESTED_ROWS = 1000
+MAX_TESTED_ROWS = 1000
 
 
 def population_stability_index(expected: Sequence[float], actual: Sequence[float]) -> float:
@@ -51,8 +51,8 @@ def kolmogorov_smirnov(first: Sequence[float], second: Sequence[float]) -> tuple
     if scaled < 0.2:
         # The series converges slowly here, and is 1 to ten digits.
         return distance, 1.0
-    chance = 2 * sum((-1) ** (term - 1) * math.exp(-2 * (term * scaled) ** 2) for term in range(1, 101))
-    return distance, min(max(chance, 0.0), 1.0)
+    p_value = 2 * sum((-1) ** (term - 1) * math.exp(-2 * (term * scaled) ** 2) for term in range(1, 101))
+    return distance, min(max(p_value, 0.0), 1.0)
 
 
 def chi_squared(first: Sequence[float], second: Sequence[float]) -> tuple[float, float]:
@@ -67,20 +67,20 @@ def chi_squared(first: Sequence[float], second: Sequence[float]) -> tuple[float,
         for count, total in zip(counts, totals):
             expected = sum(counts) * total / sum(totals)
             statistic += (count - expected) ** 2 / expected
-    return statistic, _chi_squared_chance(statistic, len(columns) - 1)
+    return statistic, _chi_squared_p_value(statistic, len(columns) - 1)
 
 
-def _chi_squared_chance(statistic: float, freedom: int) -> float:
+def _chi_squared_p_value(statistic: float, freedom: int) -> float:
     """The upper tail, as a finite sum: M. Abramowitz, I. Stegun, 26.4.4 and 26.4.5."""
     if freedom <= 0:
         return 1.0
     half = statistic / 2
-    chance = math.erfc(math.sqrt(half)) if freedom % 2 else 0.0
+    p_value = math.erfc(math.sqrt(half)) if freedom % 2 else 0.0
     power = 0.5 if freedom % 2 else 0.0
     while power < freedom / 2 and half > 0:
-        chance += math.exp(power * math.log(half) - half - math.lgamma(power + 1))
+        p_value += math.exp(power * math.log(half) - half - math.lgamma(power + 1))
         power += 1
-    return min(chance, 1.0) if half > 0 else 1.0
+    return min(p_value, 1.0) if half > 0 else 1.0
 
 
 def wasserstein(first: Sequence[float], second: Sequence[float]) -> float:
@@ -102,8 +102,8 @@ def jensen_shannon(first: Sequence[float], second: Sequence[float]) -> float:
     Endres, J. E. Schindelin, the same 49 (2003).
     """
     divergence = 0.0
-    for one, other in zip(first, second):
-        shares = one / sum(first), other / sum(second)
+    for item, other in zip(first, second):
+        shares = item / sum(first), other / sum(second)
         middle = sum(shares) / 2
         divergence += sum(share * math.log2(share / middle) for share in shares if share > 0) / 2
     return math.sqrt(max(divergence, 0.0))
@@ -122,11 +122,11 @@ def _steps(first: Sequence[float], second: Sequence[float]) -> list[tuple[float,
 class Comparison:
     """What became of one column: its stability index, the test that fits so many rows, and in words."""
 
-    def __init__(self, index: float, test: str, figure: float, words: str) -> None:
+    def __init__(self, index: float, test: str, score: float, description: str) -> None:
         self.index = index
         self.test = test
-        self.figure = figure
-        self.words = words
+        self.score = score
+        self.description = description
 
 
 def compare(described: dict[str, Any], values: list[Any]) -> Comparison:
@@ -134,31 +134,31 @@ def compare(described: dict[str, Any], values: list[Any]) -> Comparison:
     actual = drift_reference.counted(described, values)
     expected = [share * described["count"] for share in described["shares"]]
     index = population_stability_index(expected, actual)
-    words = _words(described, actual)
+    description = _describe_change(described, actual)
     if "tail" in described:
         # A second index, because one index over twice as many bins would be twice as high by chance.
         before, now = described["tail"]["counts"], drift_reference.tail_counts(described, values)
         tail_index = population_stability_index(before, now)
         if tail_index > index:
-            words = words if index > MOVED else _tail_words(described, now, values)
+            description = description if index > PSI_DRIFT else _describe_tail(described, now, values)
             index, expected, actual = tail_index, before, now
-    is_tested = len(values) <= MOST_TESTED_ROWS
+    is_tested = len(values) <= MAX_TESTED_ROWS
     numbers = []
     if described["kind"] == "number":
         numbers = sorted(number for number in map(drift_reference.number_of, values) if number is not None)
     if numbers and described["sample"]:
         if is_tested:
-            test, figure = "kolmogorov_smirnov", kolmogorov_smirnov(described["sample"], numbers)[1]
+            test, score = "kolmogorov_smirnov", kolmogorov_smirnov(described["sample"], numbers)[1]
         else:
-            test, figure = "wasserstein", wasserstein(described["sample"], numbers)
+            test, score = "wasserstein", wasserstein(described["sample"], numbers)
     elif is_tested:
-        test, figure = "chi_squared", chi_squared(expected, actual)[1]
+        test, score = "chi_squared", chi_squared(expected, actual)[1]
     else:
-        test, figure = "jensen_shannon", jensen_shannon(expected, actual)
-    return Comparison(index, test, figure, words)
+        test, score = "jensen_shannon", jensen_shannon(expected, actual)
+    return Comparison(index, test, score, description)
 
 
-def _tail_words(described: dict[str, Any], counts: list[int], values: list[Any]) -> str:
+def _describe_tail(described: dict[str, Any], counts: list[int], values: list[Any]) -> str:
     """Describes a change among rare categories without writing a caller's value into the log."""
     rare = Counter(
         text for text in map(drift_reference.category_of, values) if text not in (None, *described["values"])
@@ -169,7 +169,7 @@ def _tail_words(described: dict[str, Any], counts: list[int], values: list[Any])
     return f"{100 * largest / len(values):.0f} % are one category that was rare in training"
 
 
-def _words(described: dict[str, Any], counts: list[int]) -> str:
+def _describe_change(described: dict[str, Any], counts: list[int]) -> str:
     """The bin that has grown most."""
     changes = [
         (count / sum(counts) - share, name, share, count / sum(counts))

@@ -14,10 +14,10 @@ from bisect import bisect_left
 from decimal import Decimal
 from typing import Any, Optional
 
-from ..._errors import say
-from ..._models.drift_reference import MOST_COLUMNS, category_of, is_watched, number_of, rounding_error, value_of
+from ..._errors import notify
+from ..._models.drift_reference import MAX_COLUMNS, category_of, is_monitored, number_of, rounding_error, value_of
 from ..._models.signatures import plain
-from ..schema.columns import Column, Refused
+from ..schema.columns import Column, InvalidRequest
 from ..schema.inputs import Inputs
 
 # Numbers printed with six digits, or predicted in batches of another size, differ by less than this.
@@ -26,14 +26,14 @@ RELATIVE_ROUNDING = 1e-5
 ABSOLUTE_ROUNDING = 1e-10
 
 
-class WatchedColumn:
+class MonitoredColumn:
     """A column of the reference, its place in a row, and its type in the signature if it has one."""
 
-    def __init__(self, reference: dict[str, Any], title: str, place: int, column: Optional[Column] = None) -> None:
+    def __init__(self, reference: dict[str, Any], title: str, index: int, column: Optional[Column] = None) -> None:
         self.reference = reference
         self.title = title
         self.keys: list[str] = [reference["name"], *([column.name] if column else [])]
-        self._place = place
+        self._place = index
         self._column = column
 
     def values(self, rows: list[Any]) -> list[Any]:
@@ -50,7 +50,7 @@ class WatchedColumn:
         value = value_of(row, key, self._place)
         if self._column is not None and self._column.format is not None:
             # The format says how text is read as a number, a date or a missing value.
-            with contextlib.suppress(Refused):
+            with contextlib.suppress(InvalidRequest):
                 value = self._column.read(value, 0)
         return plain(value)
 
@@ -61,43 +61,45 @@ class WatchedColumn:
             column.family in ("date", "duration", "period") or column.holds in ("dates", "times", "decimals")
         ):
             # The reference may have another type than the example. It is compared as text then.
-            with contextlib.suppress(Refused, ImportError, ValueError):
+            with contextlib.suppress(InvalidRequest, ImportError, ValueError):
                 parsed = column.array([column.read(value, 0) for value in values])
                 return [plain(float(value) if isinstance(value, Decimal) else value) for value in parsed]
         return values
 
 
-def input_columns(references: list[dict[str, Any]], taken: Inputs) -> list[WatchedColumn]:
+def input_columns(references: list[dict[str, Any]], input_schema: Inputs) -> list[MonitoredColumn]:
     """The watched inputs. The reference may have more columns than the signature, another order, or no names."""
-    record = taken.described.get("items") or taken.described
-    columns = taken.columns or [Column({"name": name, "dtype": "object"}) for name in record.get("fields", ())]
-    if taken.kind == "tensor":
-        width = (taken.described["shape"][1:] or [1])[0]
-        if width >= 0 and min(width, MOST_COLUMNS) != len(references):
-            say(f"inputs are not monitored for drift: the reference has {len(references)} columns, the model {width}")
+    record = input_schema.described.get("items") or input_schema.described
+    columns = input_schema.columns or [Column({"name": name, "dtype": "object"}) for name in record.get("fields", ())]
+    if input_schema.kind == "tensor":
+        width = (input_schema.described["shape"][1:] or [1])[0]
+        if width >= 0 and min(width, MAX_COLUMNS) != len(references):
+            notify(
+                f"inputs are not monitored for drift: the reference has {len(references)} columns, the model {width}"
+            )
             return []
-        columns = [Column({**taken.described, "name": one["name"]}) for one in references]
-    places = {column.name: place for place, column in enumerate(columns)}
-    found = [places.get(one["name"], places.get(re.sub(r"\s", "_", one["name"]))) for one in references]
-    if set(found) == {None} and min(len(columns), MOST_COLUMNS) in (0, len(references)):
+        columns = [Column({**input_schema.described, "name": item["name"]}) for item in references]
+    indices = {column.name: index for index, column in enumerate(columns)}
+    found = [indices.get(item["name"], indices.get(re.sub(r"\s", "_", item["name"]))) for item in references]
+    if set(found) == {None} and min(len(columns), MAX_COLUMNS) in (0, len(references)):
         found = list(range(len(references)))
     watched = []
-    for reference, place in zip(references, found):
-        column = columns[place] if columns and place is not None else None
-        if place is None or column is not None and column.is_optional:
-            say(f"column {reference['name']} is not monitored for drift: the model does not use it")
-        elif is_watched(reference) and place < MOST_COLUMNS:
-            watched.append(WatchedColumn(reference, reference["name"] or "input", place, column))
+    for reference, index in zip(references, found):
+        column = columns[index] if columns and index is not None else None
+        if index is None or column is not None and column.is_optional:
+            notify(f"column {reference['name']} is not monitored for drift: the model does not use it")
+        elif is_monitored(reference) and index < MAX_COLUMNS:
+            watched.append(MonitoredColumn(reference, reference["name"] or "input", index, column))
     return watched
 
 
-def answer_columns(references: list[dict[str, Any]], input_names: set[str]) -> list[WatchedColumn]:
+def output_columns(references: list[dict[str, Any]], input_names: set[str]) -> list[MonitoredColumn]:
     """The watched outputs, with titles that no input has."""
-    titles = [f"answer {one['name']}".strip() for one in references]
+    titles = [f"answer {item['name']}".strip() for item in references]
     return [
-        WatchedColumn(reference, f"{title} of the model" if title in input_names else title, place)
-        for place, (reference, title) in enumerate(zip(references, titles))
-        if is_watched(reference)
+        MonitoredColumn(reference, f"{title} of the model" if title in input_names else title, index)
+        for index, (reference, title) in enumerate(zip(references, titles))
+        if is_monitored(reference)
     ]
 
 
@@ -129,11 +131,11 @@ def _without_rounding(numbers: list[Optional[float]], reference: dict[str, Any])
     if not known:
         return numbers
     error = max(ABSOLUTE_ROUNDING, rounding_error(reference["sample"]))
-    width = next((width for width in "ef" if all(_rounded(one, width) == one for one in known)), None)
+    width = next((width for width in "ef" if all(_rounded(item, width) == item for item in known)), None)
 
     def restored(number: float) -> float:
-        place = bisect_left(known, number)
-        nearest = min(known[max(place - 1, 0) : place + 1], key=lambda one: abs(one - number))
+        index = bisect_left(known, number)
+        nearest = min(known[max(index - 1, 0) : index + 1], key=lambda item: abs(item - number))
         if nearest == number or width and _rounded(number, width) == nearest:
             return nearest
         # Large codes such as 20250101 and 20250102 are close, but not rounded.

@@ -14,12 +14,12 @@ import time
 from prometheus_client import Gauge
 
 from ... import _settings
-from ..._errors import say
-from ..._models.drift_reference import MOST_COLUMNS, category_of
+from ..._errors import notify
+from ..._models.drift_reference import MAX_COLUMNS, category_of
 from ..._models.signatures import plain
 from ..._starting import training_run
 from . import drift
-from .drift_columns import answer_columns, input_columns
+from .drift_columns import input_columns, output_columns
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     from ..schema.inputs import Inputs
 
 # Fewer would look different by chance alone; they wait for the next minute's.
-LEAST_ROWS = 200
+MIN_ROWS = 200
 # Rows of one look: enough for the tests of many, and to know the index to a hundredth. More would only cost
 # those who send rows by the thousand.
-MOST_ROWS = 1200
+MAX_ROWS = 1200
 # Somebody who has just deployed looks soon: so often until there is something to tell.
 FIRST_SECONDS = 10.0
 # Between two columns requests have the interpreter for themselves.
@@ -43,59 +43,59 @@ PAUSE_SECONDS = 0.005
 CLOSE_SECONDS = 10.0
 
 
-class Sample:
+class Reservoir:
     """Rows since the last look: each one seen is as likely as any other to be among those kept.
 
     K.-H. Li's algorithm L (ACM Transactions on Mathematical Software 20, 1994), which knows beforehand how
     many rows it will pass over.
     """
 
-    def __init__(self, names: list[str], most: int = MOST_ROWS, seed: int = 0) -> None:
+    def __init__(self, names: list[str], capacity: int = MAX_ROWS, seed: int = 0) -> None:
         # Of rows that name their values, only these are kept.
         self._names = names
-        self._most = most
+        self._capacity = capacity
         self._random = random.Random(seed)
         self._lock = threading.Lock()
         self._start()
 
     def _start(self) -> None:
-        self._kept: list[tuple[Any, Any]] = []
+        self._rows: list[tuple[Any, Any]] = []
         self._seen = 0
         self._next = 0
         self._weight = 1.0
 
-    def add(self, rows: list[Any], answers: Any) -> None:
+    def add(self, rows: list[Any], predictions: Any) -> None:
         """Some of the rows of a request, or none, each with its answer."""
         with self._lock:
             first, self._seen = self._seen, self._seen + len(rows)
             if self._next >= self._seen:
                 return
-            if not isinstance(answers, list):
-                answers = plain(answers)
-            if isinstance(answers, dict) and all(isinstance(values, list) for values in answers.values()):
+            if not isinstance(predictions, list):
+                predictions = plain(predictions)
+            if isinstance(predictions, dict) and all(isinstance(values, list) for values in predictions.values()):
                 # A table of predictions.
-                answers = [dict(zip(answers, row)) for row in zip(*answers.values())]
-            if not isinstance(answers, list) or len(answers) != len(rows):
-                answers = [None] * len(rows)
+                predictions = [dict(zip(predictions, row)) for row in zip(*predictions.values())]
+            if not isinstance(predictions, list) or len(predictions) != len(rows):
+                predictions = [None] * len(rows)
             while self._next < self._seen:
-                place = self._next - first
-                pair = self._bounded(rows[place]), self._bounded(plain(answers[place]))
-                if len(self._kept) < self._most:
-                    self._kept.append(pair)
+                index = self._next - first
+                pair = self._bounded(rows[index]), self._bounded(plain(predictions[index]))
+                if len(self._rows) < self._capacity:
+                    self._rows.append(pair)
                 else:
-                    self._kept[self._random.randrange(self._most)] = pair
+                    self._rows[self._random.randrange(self._capacity)] = pair
                 self._next += 1
-                if len(self._kept) == self._most:
-                    self._pass_over()
+                if len(self._rows) == self._capacity:
+                    self._skip_ahead()
 
-    def _pass_over(self) -> None:
-        self._weight *= math.exp(math.log(1 - self._random.random()) / self._most)
+    def _skip_ahead(self) -> None:
+        self._weight *= math.exp(math.log(1 - self._random.random()) / self._capacity)
         self._next += int(math.log(1 - self._random.random()) / math.log1p(-self._weight))
 
     def _bounded(self, row: Any) -> Any:
         """A row without what nobody looks at: a caller may send texts as long as a request."""
         if isinstance(row, list):
-            return [value if type(value) is float else _short(value) for value in row[:MOST_COLUMNS]]
+            return [value if type(value) is float else _short(value) for value in row[:MAX_COLUMNS]]
         if isinstance(row, dict):
             return {
                 name: row[name] if type(row[name]) is float else _short(row[name])
@@ -104,14 +104,14 @@ class Sample:
             }
         return _short(row)
 
-    def take(self, least: int = LEAST_ROWS) -> list[tuple[Any, Any]]:
+    def take(self, minimum: int = MIN_ROWS) -> list[tuple[Any, Any]]:
         """All that is kept, to begin anew; nothing while it is less than `least`."""
         with self._lock:
-            if len(self._kept) < least:
+            if len(self._rows) < minimum:
                 return []
-            kept = self._kept
+            retained = self._rows
             self._start()
-            return kept
+            return retained
 
 
 def _short(value: Any) -> Any:
@@ -120,7 +120,7 @@ def _short(value: Any) -> Any:
     return category_of(value)
 
 
-class Recording:
+class ReplicaMetrics:
     """The metrics of this replica's run, from which the platform raises alerts."""
 
     def __init__(self) -> None:
@@ -143,21 +143,21 @@ class Recording:
             self._run.close()
 
 
-class Watch:
+class DriftMonitor:
     """Compares what is asked with a model's reference, every so many seconds."""
 
     def __init__(
         self,
         reference: dict[str, Any],
-        taken: Inputs,
+        input_schema: Inputs,
         seconds: float,
         registry: CollectorRegistry,
-        recording: Recording,
+        recording: ReplicaMetrics,
     ) -> None:
-        self._inputs = input_columns(reference["inputs"], taken)
-        self._answers = answer_columns(reference["answers"], {one["name"] for one in reference["inputs"]})
+        self._inputs = input_columns(reference["inputs"], input_schema)
+        self._answers = output_columns(reference["answers"], {item["name"] for item in reference["inputs"]})
         self._seconds = seconds
-        self._sample = Sample(list({key for column in self._inputs + self._answers for key in column.keys}))
+        self._sample = Reservoir(list({key for column in self._inputs + self._answers for key in column.keys}))
         self._recording = recording
         self._ended = threading.Event()
         self._gauge = Gauge(
@@ -166,7 +166,7 @@ class Watch:
             ["column"],
             registry=registry,
         )
-        self.see = self._sample.add
+        self.observe = self._sample.add
         self._thread = threading.Thread(target=self._loop, name="drift", daemon=True)
         self._thread.start()
 
@@ -176,28 +176,28 @@ class Watch:
             try:
                 pairs = self._sample.take()
                 if pairs:
-                    self._tell(pairs)
+                    self._report(pairs)
                     seconds = self._seconds
             except Exception as error:  # the model answers on, whatever is wrong with its reference
-                say(f"drift monitoring stopped: {type(error).__name__}: {error}")
+                notify(f"drift monitoring stopped: {type(error).__name__}: {error}")
                 return
 
-    def _tell(self, pairs: list[tuple[Any, Any]]) -> None:
+    def _report(self, pairs: list[tuple[Any, Any]]) -> None:
         metrics: dict[str, float] = {}
         moved = 0
-        rows, answers = map(list, zip(*pairs))
+        rows, predictions = map(list, zip(*pairs))
         for column in self._inputs + self._answers:
             name, is_answer = column.title, column in self._answers
-            if is_answer and all(isinstance(one, dict) and column.keys[0] not in one for one in answers):
-                say(f"{name} is not monitored for drift: the predictions have no such field", once=("field", name))
+            if is_answer and all(isinstance(item, dict) and column.keys[0] not in item for item in predictions):
+                notify(f"{name} is not monitored for drift: the predictions have no such field", once=("field", name))
                 continue
-            found = drift.compare(column.reference, column.values(answers if is_answer else rows))
+            found = drift.compare(column.reference, column.values(predictions if is_answer else rows))
             metrics[f"drift/psi/{name}"] = found.index
-            metrics[f"drift/{found.test}/{name}"] = found.figure
+            metrics[f"drift/{found.test}/{name}"] = found.score
             self._gauge.labels(name).set(found.index)
-            if found.index > drift.MOVED:
+            if found.index > drift.PSI_DRIFT:
                 moved += 1
-                say(f"column {name} has drifted: {found.words} (PSI {found.index:.2f})", once=("drift", name))
+                notify(f"column {name} has drifted: {found.description} (PSI {found.index:.2f})", once=("drift", name))
             self._ended.wait(PAUSE_SECONDS)
         metrics["drift/moved"] = moved
         self._recording.log(metrics)

@@ -12,7 +12,7 @@ import threading
 
 from prometheus_client import Gauge
 
-from ..schema.inputs import Refused
+from ..schema.inputs import InvalidRequest
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
     from prometheus_client import CollectorRegistry
 
-    from .drift_monitor import Recording
+    from .drift_monitor import ReplicaMetrics
 
 # The accuracy is that of the latest rows: enough to know it to two points, and few enough to follow a change.
-MOST_ROWS = 1000
+MAX_ROWS = 1000
 # Distinct predictions that are remembered, for a model that does not list its classes.
 MAX_CLASSES = 10_000
 
@@ -31,7 +31,9 @@ MAX_CLASSES = 10_000
 def split(body: Any) -> tuple[Any, list[Any]]:
     """A request without its labels, and those."""
     if not isinstance(body, dict) or not isinstance(body.get("labels"), list):
-        raise Refused('the request has no labels; expected {"rows": [...], "labels": [...]}, a label for each row')
+        raise InvalidRequest(
+            'the request has no labels; expected {"rows": [...], "labels": [...]}, a label for each row'
+        )
     return {key: value for key, value in body.items() if key != "labels"}, body["labels"]
 
 
@@ -43,22 +45,22 @@ def known_classes(classes: Any, new_classes: list[str]) -> Optional[list[Any]]:
 def check(labels: list[Any], rows: int, classes: Optional[list[Any]]) -> None:
     """Refuses labels that would count as wrong answers only because of how they are written."""
     if len(labels) != rows:
-        raise Refused(f"the request has {rows} rows and {len(labels)} labels; expected a label for each row")
+        raise InvalidRequest(f"the request has {rows} rows and {len(labels)} labels; expected a label for each row")
     odd = [label for label in labels if _class_of(label) is None]
     if odd:
-        raise Refused(f"{odd[0]!r} is not a valid label; expected a string, an integer or a boolean")
+        raise InvalidRequest(f"{odd[0]!r} is not a valid label; expected a string, an integer or a boolean")
     known = _names(classes or [])
     unknown = [name for name in _resolved(labels, known) if name not in known]
     if known and unknown:
         raise _unknown_labels(unknown, len(labels), known)
 
 
-def _unknown_labels(unknown: list[str], rows: int, known: set[str]) -> Refused:
+def _unknown_labels(unknown: list[str], rows: int, known: set[str]) -> InvalidRequest:
     spellings = {_folded(name): name for name in sorted(known)}
     close = difflib.get_close_matches(_folded(unknown[0][:100]), spellings, 1)
     hint = f" (did you mean {spellings[close[0]]!r}?)" if close else ""
     amount = "no label is" if len(unknown) == rows else f"the label in {len(unknown)} of {rows} rows is not"
-    return Refused(
+    return InvalidRequest(
         f"{amount} a class of the model: {_listed(unknown)}{hint}; its classes are {_listed(sorted(known))}. Nothing "
         "was counted. Correct the labels, or declare a class that the model never learned with --new-class "
         "(?new_class=)"
@@ -101,24 +103,24 @@ def _class_of(value: Any) -> Optional[str]:
 class Accuracy:
     """Which of the latest labelled rows were answered correctly."""
 
-    def __init__(self, recording: Recording, registry: CollectorRegistry) -> None:
+    def __init__(self, recording: ReplicaMetrics, registry: CollectorRegistry) -> None:
         self._recording = recording
-        self._correct: collections.deque[bool] = collections.deque(maxlen=MOST_ROWS)
+        self._correct: collections.deque[bool] = collections.deque(maxlen=MAX_ROWS)
         self._predicted: set[str] = set()
         self._lock = threading.Lock()
-        words = "Accuracy on the latest labelled rows."
-        self._gauge = Gauge("platform_server_live_accuracy", words, registry=registry)
+        message = "Accuracy on the latest labelled rows."
+        self._gauge = Gauge("platform_server_live_accuracy", message, registry=registry)
         self._gauge.set(float("nan"))
 
-    def add(self, answers: Any, labels: list[Any], declared: Optional[list[Any]] = None) -> dict[str, Any]:
+    def add(self, predictions: Any, labels: list[Any], declared: Optional[list[Any]] = None) -> dict[str, Any]:
         """Counts a request. Returns its accuracy, and that of the latest rows.
 
         A label that is not a `declared` class and was never predicted may be misspelled. It is rejected if it differs
         from a class only in case or spaces, and otherwise counted with a warning.
         """
-        classes = [_class_of(answer) for answer in answers] if isinstance(answers, list) else []
+        classes = [_class_of(result_for) for result_for in predictions] if isinstance(predictions, list) else []
         if len(classes) != len(labels) or None in classes:
-            raise Refused("the model does not predict one class per row, so it has no accuracy")
+            raise InvalidRequest("the model does not predict one class per row, so it has no accuracy")
         with self._lock:
             known = self._predicted | _names([*classes, *(declared or [])])
             if len(known) <= MAX_CLASSES:

@@ -18,18 +18,18 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 # What JSON has no number for, as answers of the server write it.
-ENDLESS = {"inf": float("inf"), "-inf": float("-inf")}
+INFINITIES = {"inf": float("inf"), "-inf": float("-inf")}
 
 
-class Refused(Exception):
+class InvalidRequest(Exception):
     """The request cannot be answered: what was wrong and what is allowed."""
 
 
-class _Unfit(Exception):
+class _InvalidValue(Exception):
     """This value is none of the column's: what is allowed."""
 
 
-class _Unreadable(_Unfit):
+class _ParseError(_InvalidValue):
     """It is of the right kind, and still cannot be read: the value itself is told."""
 
 
@@ -45,19 +45,19 @@ def _is_number(value: Any) -> bool:
     return isinstance(value, (int, float)) and not isinstance(value, bool)
 
 
-def _told(value: Any, unfit: _Unfit) -> str:
+def _describe_error(value: Any, invalid: _InvalidValue) -> str:
     """What was given, and what is allowed."""
     shown = kind_of(value)
     if _is_number(value):
         shown = str(value)
-    elif isinstance(unfit, _Unreadable) and isinstance(value, str):
+    elif isinstance(invalid, _ParseError) and isinstance(value, str):
         shown = repr(value[:40])
-    return f"{shown}; it must be {unfit}"
+    return f"{shown}; it must be {invalid}"
 
 
 def _text(value: Any) -> Any:
     if not isinstance(value, str):
-        raise _Unfit("text")
+        raise _InvalidValue("text")
     return value
 
 
@@ -65,8 +65,8 @@ def _number(value: Any) -> Any:
     if _is_number(value):
         return value
     if value in ("inf", "-inf"):
-        return ENDLESS[value]
-    raise _Unfit("a number")
+        return INFINITIES[value]
+    raise _InvalidValue("a number")
 
 
 def _number_or_boolean(value: Any) -> Any:
@@ -75,20 +75,20 @@ def _number_or_boolean(value: Any) -> Any:
 
 def _boolean(value: Any) -> Any:
     if not isinstance(value, bool):
-        raise _Unfit("true or false")
+        raise _InvalidValue("true or false")
     return value
 
 
-def _whole(dtype: str, takes_fractions: bool = False) -> Callable[[Any], Any]:
+def _integer(dtype: str, accepts_floats: bool = False) -> Callable[[Any], Any]:
     low, high = bounds(dtype)
 
     def read(value: Any) -> Any:
         if not _is_number(value):
-            raise _Unfit("a number")
-        if takes_fractions and isinstance(value, float) and not value.is_integer():
+            raise _InvalidValue("a number")
+        if accepts_floats and isinstance(value, float) and not value.is_integer():
             return value
         if value - value != 0 or int(value) != value or not low <= value <= high:
-            raise _Unfit(f"an integer from {low} to {high}")
+            raise _InvalidValue(f"an integer from {low} to {high}")
         return int(value)
 
     return read
@@ -101,11 +101,11 @@ def bounds(dtype: str) -> tuple[int, int]:
     return (0, 2**bits - 1) if dtype.lower().startswith("u") else (-(2 ** (bits - 1)), 2 ** (bits - 1) - 1)
 
 
-def _moment(has_zone: bool) -> Callable[[Any], Any]:
+def _timestamp(has_zone: bool) -> Callable[[Any], Any]:
     def read(value: Any) -> Any:
         found = dates.iso(value, has_zone)
         if found is None:
-            raise _Unreadable(dates.ALLOWED_TIME if has_zone else dates.ALLOWED)
+            raise _ParseError(dates.ALLOWED_TIME if has_zone else dates.ALLOWED)
         return found
 
     return read
@@ -114,7 +114,7 @@ def _moment(has_zone: bool) -> Callable[[Any], Any]:
 def _duration(value: Any) -> Any:
     found = dates.duration(value)
     if found is None:
-        raise _Unreadable(dates.ALLOWED_DURATION)
+        raise _ParseError(dates.ALLOWED_DURATION)
     return found
 
 
@@ -124,11 +124,11 @@ def _decimal(value: Any) -> Any:
             return Decimal(str(value))
     except InvalidOperation:
         pass
-    raise _Unfit("a number")
+    raise _InvalidValue("a number")
 
 
 def _python_time(value: Any) -> Any:
-    return datetime.datetime.fromisoformat(_moment(False)(value)[:26])
+    return datetime.datetime.fromisoformat(_timestamp(False)(value)[:26])
 
 
 def _anything(value: Any) -> Any:
@@ -136,12 +136,12 @@ def _anything(value: Any) -> Any:
 
 
 def _category(categories: list[Any]) -> Callable[[Any], Any]:
-    known = {(isinstance(one, bool), one) for one in categories if not isinstance(one, (list, dict))}
+    known = {(isinstance(item, bool), item) for item in categories if not isinstance(item, (list, dict))}
 
     def read(value: Any) -> Any:
         if isinstance(value, (list, dict)) or (isinstance(value, bool), value) not in known:
             shown = ", ".join(map(str, categories[:20])) + (", ..." if len(categories) > 20 else "")
-            raise _Unreadable(f"one of {shown}")
+            raise _ParseError(f"one of {shown}")
         return value
 
     return read
@@ -185,7 +185,7 @@ def _takes_missing(dtype: str) -> bool:
 class Column:
     """One column of a table."""
 
-    def __init__(self, described: dict[str, Any], takes_fractions: bool = False) -> None:
+    def __init__(self, described: dict[str, Any], accepts_floats: bool = False) -> None:
         self.name: str = described["name"]
         # Tables made of arrays have numbers for names.
         self.label = described.get("label", self.name)
@@ -202,14 +202,14 @@ class Column:
         self.holds: str = described.get("holds", "anything")
         self.missing = None if described.get("missing") == "None" else float("nan")
         # The model computes with floats, whatever its example happened to hold.
-        self._takes_fractions = takes_fractions and self.family == "whole"
-        self._takes_missing = self.categories is not None or self._takes_fractions or _takes_missing(self.dtype)
+        self._accepts_floats = accepts_floats and self.family == "whole"
+        self._takes_missing = self.categories is not None or self._accepts_floats or _takes_missing(self.dtype)
         # An earlier release did not record what Python objects are missing: None stays None.
         if self.family == "object" and "holds" not in described:
             self.missing = None
         self._has_zone = "," in self.dtype or "tz=" in self.dtype
         readers: dict[str, Callable[[Any], Any]] = {
-            "date": _moment(self._has_zone),
+            "date": _timestamp(self._has_zone),
             "duration": _duration,
             "number": _number_or_boolean if described.get("booleans") else _number,
             "boolean": _boolean,
@@ -220,8 +220,8 @@ class Column:
         if self.categories is not None:
             self._read = _category(self.categories)
         else:
-            is_whole = self.family == "whole"
-            self._read = _whole(self.dtype, self._takes_fractions) if is_whole else readers[self.family]
+            is_integer = self.family == "whole"
+            self._read = _integer(self.dtype, self._accepts_floats) if is_integer else readers[self.family]
 
     def read(self, value: Any, row: int) -> Any:
         """The value as the model is given it."""
@@ -232,13 +232,15 @@ class Column:
             try:
                 value = self.format.parse_json(value)
             except ValueError as error:
-                raise Refused(f"row {row}: {self.name} is {_told(value, _Unreadable(error))}") from None
+                raise InvalidRequest(
+                    f"row {row}: {self.name} is {_describe_error(value, _ParseError(error))}"
+                ) from None
         try:
             if value is None and self._takes_missing:
                 return None
             return self._read(value)
-        except _Unfit as unfit:
-            raise Refused(f"row {row}: {self.name} is {_told(value, unfit)}") from None
+        except _InvalidValue as invalid:
+            raise InvalidRequest(f"row {row}: {self.name} is {_describe_error(value, invalid)}") from None
 
     def array(self, values: list[Any]) -> Any:
         """All values of the column, of the type that the model was trained with."""
@@ -252,10 +254,10 @@ class Column:
                 # Nobody knows its type: pandas gives numbers the one that they would have in a file.
                 return pandas.Series(values)
             found = numpy.empty(len(values), dtype=object)
-            for place, value in enumerate(values):
-                found[place] = self.missing if value is None else value
+            for index, value in enumerate(values):
+                found[index] = self.missing if value is None else value
             return found
-        if self._takes_fractions and any(value is None or type(value) is float for value in values):
+        if self._accepts_floats and any(value is None or type(value) is float for value in values):
             # As pandas has them, too.
             return numpy.array(values, dtype="float64")
         if self.family in ("whole", "number", "boolean") and re.fullmatch(r"[a-z]+\d*", self.dtype):
@@ -269,7 +271,7 @@ class Column:
         """Moments in the column's time zone; those that were written without one are in it already."""
         zone = pandas.Series([], dtype=self.dtype).dt.tz
         moments = [pandas.NaT if value is None else pandas.Timestamp(value) for value in values]
-        moments = [one if one is pandas.NaT or one.tzinfo else one.tz_localize(zone) for one in moments]
+        moments = [item if item is pandas.NaT or item.tzinfo else item.tz_localize(zone) for item in moments]
         return pandas.to_datetime(pandas.Series(moments), utc=True).dt.tz_convert(zone).astype(self.dtype).array
 
     def schema(self) -> dict[str, Any]:
@@ -302,9 +304,9 @@ def _line(number: int, row: Any, columns: list[Column]) -> list[Any]:
     if isinstance(row, dict):
         values = by_name(row, columns, f"row {number}")
     elif not isinstance(row, list):
-        raise Refused(f"row {number} is {kind_of(row)}; give an object or a list with {_names(columns)}")
+        raise InvalidRequest(f"row {number} is {kind_of(row)}; give an object or a list with {_names(columns)}")
     elif len(row) != len(columns):
-        raise Refused(f"row {number} has {len(row)} values; the columns are {_names(columns)}")
+        raise InvalidRequest(f"row {number} has {len(row)} values; the columns are {_names(columns)}")
     else:
         values = row
     return [
@@ -313,7 +315,7 @@ def _line(number: int, row: Any, columns: list[Column]) -> list[Any]:
     ]
 
 
-def by_name(row: dict[str, Any], columns: list[Column], place: str) -> list[Any]:
+def by_name(row: dict[str, Any], columns: list[Column], location: str) -> list[Any]:
     """The values of a record in the order of the columns. Rejects missing and unknown names."""
     known = {column.name for column in columns}
     if not known.issuperset(row) and any(column.may_have_spaces for column in columns):
@@ -323,7 +325,7 @@ def by_name(row: dict[str, Any], columns: list[Column], place: str) -> list[Any]
     if missing or unknown:
         wrong = [f"lacks {', '.join(missing)}"] if missing else []
         wrong += [f"has {', '.join(unknown)}"] if unknown else []
-        raise Refused(f"{place} {' and '.join(wrong)}; the columns are {_names(columns)}")
+        raise InvalidRequest(f"{location} {' and '.join(wrong)}; the columns are {_names(columns)}")
     return [row.get(column.name) for column in columns]
 
 
@@ -342,26 +344,26 @@ def table(rows: list[list[Any]], columns: list[Column]) -> Any:
         try:
             made[column.label] = column.array(list(values))
         except (TypeError, ValueError, OverflowError) as error:
-            raise Refused(f"column {column.name!r} cannot be converted to {column.dtype}: {error}") from error
+            raise InvalidRequest(f"column {column.name!r} cannot be converted to {column.dtype}: {error}") from error
     return pandas.DataFrame(made, copy=False)
 
 
 _SCALARS: dict[str, Callable[[Any], Any]] = {
     "str": _text,
-    "int": _whole("int64"),
+    "int": _integer("int64"),
     "float": lambda value: float("nan") if value is None else float(_number(value)),
     "bool": _boolean,
 }
 
 
-def scalar(value: Any, dtype: str, place: str, is_sure: bool) -> Any:
+def scalar(value: Any, dtype: str, location: str, is_strict: bool) -> Any:
     """A value within lists, of the Python type that the example had there."""
     try:
         return _SCALARS.get(dtype, _anything)(value)
-    except _Unfit as unfit:
-        if not is_sure:
+    except _InvalidValue as invalid:
+        if not is_strict:
             return value
-        raise Refused(f"{place} holds {_told(value, unfit)}") from None
+        raise InvalidRequest(f"{location} holds {_describe_error(value, invalid)}") from None
 
 
 def _array(rows: list[Any], dtype: Any = None) -> Any:
@@ -370,10 +372,10 @@ def _array(rows: list[Any], dtype: Any = None) -> Any:
     try:
         return numpy.asarray(rows, dtype=dtype)
     except (TypeError, ValueError, OverflowError) as error:
-        raise Refused(f"the rows cannot be converted to an array: {error}") from error
+        raise InvalidRequest(f"the rows cannot be converted to an array: {error}") from error
 
 
-def tensor(rows: list[Any], described: dict[str, Any], takes_fractions: bool = False) -> Any:
+def tensor(rows: list[Any], described: dict[str, Any], accepts_floats: bool = False) -> Any:
     """Rows as an array of the type and the shape that the model takes."""
     dtype = described["dtype"]
     family = _family(dtype)
@@ -382,8 +384,8 @@ def tensor(rows: list[Any], described: dict[str, Any], takes_fractions: bool = F
     array = _array(rows, None if is_number else object)
     wanted, given = described["shape"][1:], list(array.shape[1:])
     if len(wanted) != len(given) or any(size not in (-1, found) for size, found in zip(wanted, given)):
-        raise Refused(f"each row has the shape {given}; the model takes {wanted}")
-    if takes_fractions and family == "whole" and array.dtype.kind in "fO":
+        raise InvalidRequest(f"each row has the shape {given}; the model takes {wanted}")
+    if accepts_floats and family == "whole" and array.dtype.kind in "fO":
         # The model computes with floats, whatever its example happened to hold.
         dtype, family = "float64", "number"
     if array.dtype.kind == "b" and described.get("booleans"):
@@ -407,19 +409,21 @@ def _numbers(array: Any, dtype: str, family: str) -> Any:
         fits = kind in "iuf"
         dtype = "float32" if dtype.startswith("bfloat") else dtype
     if not fits and array.size:
-        raise Refused(f"the rows contain values that are not {dtype}, the model's input type")
+        raise InvalidRequest(f"the rows contain values that are not {dtype}, the model's input type")
     return array.astype(dtype)
 
 
 def _objects(array: Any, dtype: str, family: str, holds: str) -> Any:
     """Text, dates and other things, each value read by itself."""
-    read = {"date": _moment(False), "duration": _duration, "text": _text}.get(family) or _OBJECTS.get(holds, _anything)
+    read = {"date": _timestamp(False), "duration": _duration, "text": _text}.get(family) or _OBJECTS.get(
+        holds, _anything
+    )
     flat = array.reshape(-1)
-    for place, value in enumerate(flat):
+    for index, value in enumerate(flat):
         try:
-            flat[place] = None if value is None else read(value)
-        except _Unfit as unfit:
-            raise Refused(f"the rows hold {_told(value, unfit)}") from None
+            flat[index] = None if value is None else read(value)
+        except _InvalidValue as invalid:
+            raise InvalidRequest(f"the rows hold {_describe_error(value, invalid)}") from None
     if family in ("date", "duration"):
         return flat.astype(dtype).reshape(array.shape)
     # Text of any length: the longest of the example is no limit.

@@ -26,7 +26,7 @@ _DURATION = re.compile(r"(?:(-?\d+) days?)?(?:(?:^| )([+-]?)(\d{1,2}):(\d{2}):(\
 _ISO_DURATION = re.compile(r"-?P(?=[\dT-])(?:-?\d+D)?(?:T(?=\d)(?:\d+H)?(?:\d+M)?(?:\d+(?:\.\d{1,9})?S)?)?")
 # JSON from pandas has milliseconds since 1970. A smaller number could as well be seconds, and a larger one
 # microseconds: those in between are of 1973 to 2286, or before 1966.
-LEAST_MILLISECONDS, MOST_MILLISECONDS = 10**11, 10**13
+MIN_MILLISECONDS, MAX_MILLISECONDS = 10**11, 10**13
 
 
 def iso(value: Any, has_zone: bool) -> Optional[str]:
@@ -36,7 +36,7 @@ def iso(value: Any, has_zone: bool) -> Optional[str]:
     whether the clock or the moment matters there, nobody knows.
     """
     if isinstance(value, (int, float)) and not isinstance(value, bool):
-        if not LEAST_MILLISECONDS <= abs(value) < MOST_MILLISECONDS:
+        if not MIN_MILLISECONDS <= abs(value) < MAX_MILLISECONDS:
             return None
         moment = datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=value)
         return moment.isoformat() + ("+00:00" if has_zone else "")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 
 from . import columns
-from .columns import Refused as Refused
+from .columns import InvalidRequest as InvalidRequest
 from .columns import kind_of
 
 TYPE_CHECKING = False
@@ -34,17 +34,19 @@ def example_body(example: Any) -> Any:
     return example if isinstance(example, list) else [example]
 
 
-def rows_of(body: Any, taken: Optional[Inputs] = None) -> list[Any]:
+def rows_of(body: Any, input_schema: Optional[Inputs] = None) -> list[Any]:
     """The rows of a request in any of its forms. The signature, `taken`, decides where a form has two meanings."""
-    taken = taken or Inputs(None)
+    input_schema = input_schema or Inputs(None)
     if isinstance(body, dict) and "params" in body:
         if body["params"]:
-            raise Refused("params are not supported: a served model takes only rows; send the request without params")
+            raise InvalidRequest(
+                "params are not supported: a served model takes only rows; send the request without params"
+            )
         body = {name: value for name, value in body.items() if name != "params"}
     if isinstance(body, dict) and len(body) == 1:
         ((name, inner),) = body.items()
         if name in ("inputs", "instances") and isinstance(inner, (dict, str, int, float)):
-            body = taken.rows_of_fields(inner) if isinstance(inner, dict) else [inner]
+            body = input_schema.rows_of_fields(inner) if isinstance(inner, dict) else [inner]
         elif name in ROWS:
             body = inner
         elif name == "columns":
@@ -55,17 +57,17 @@ def rows_of(body: Any, taken: Optional[Inputs] = None) -> list[Any]:
         body = _named(body["columns"], body["data"])
     if not isinstance(body, list):
         given = "an object with " + ", ".join(sorted(map(str, body))) if isinstance(body, dict) else kind_of(body)
-        raise Refused(f"the body is {given}; expected {FORMS}")
+        raise InvalidRequest(f"the body is {given}; expected {FORMS}")
     if not body:
-        raise Refused("there are no rows; give at least one")
-    return taken.without_names(body)
+        raise InvalidRequest("there are no rows; give at least one")
+    return input_schema.without_names(body)
 
 
 def _named(columns: Any, data: Any) -> list[dict[str, Any]]:
     """Rows as `DataFrame.to_json(orient="split")` has them."""
     is_table = isinstance(columns, list) and isinstance(data, list)
     if not is_table or not all(isinstance(row, list) and len(row) == len(columns) for row in data):
-        raise Refused("data must be a list of rows, each a list with one value per column")
+        raise InvalidRequest("data must be a list of rows, each a list with one value per column")
     require_unique(list(map(str, columns)))
     return [dict(zip(map(str, columns), row)) for row in data]
 
@@ -74,39 +76,39 @@ def require_unique(names: list[str]) -> None:
     """Rejects a table in which one column would replace another."""
     if len(set(names)) < len(names):
         repeated = Counter(names).most_common(1)[0][0]
-        raise Refused(f"several columns are named {repeated!r}; give each column once")
+        raise InvalidRequest(f"several columns are named {repeated!r}; give each column once")
 
 
 def _transposed(columns: Any) -> list[dict[str, Any]]:
     if not isinstance(columns, dict) or not all(isinstance(values, list) for values in columns.values()):
-        raise Refused("columns must be an object of lists, one for each column")
+        raise InvalidRequest("columns must be an object of lists, one for each column")
     lengths = {name: len(values) for name, values in columns.items()}
     if len(set(lengths.values())) > 1:
-        told = ", ".join(f"{name}: {length}" for name, length in lengths.items())
-        raise Refused(f"the columns differ in length ({told}); give each row a value in every column")
+        message = ", ".join(f"{name}: {length}" for name, length in lengths.items())
+        raise InvalidRequest(f"the columns differ in length ({message}); give each row a value in every column")
     return [dict(zip(columns, row)) for row in zip(*columns.values())]
 
 
 def arrange(rows: list[Any], described: Optional[dict[str, Any]]) -> Any:
     """Rows in the form of the example that the model was registered with: a table, an array, a list."""
-    taken = Inputs(described)
-    return taken.build([taken.read(rows)])
+    input_schema = Inputs(described)
+    return input_schema.build([input_schema.read(rows)])
 
 
 class Inputs:
     """What a model takes. Rows are read request by request, so that one that does not fit is refused alone, and
     built into one input for all that are answered together."""
 
-    def __init__(self, described: Optional[dict[str, Any]], takes_fractions: bool = False) -> None:
+    def __init__(self, described: Optional[dict[str, Any]], accepts_floats: bool = False) -> None:
         self.described = described or {}
         self.kind = self.described.get("kind")
-        self._takes_fractions = takes_fractions
+        self._accepts_floats = accepts_floats
         self.columns: list[columns.Column] = []
         self.fields: dict[str, Inputs] = {}
         # The model was registered with one record instead of several: it is asked row by row.
         self.is_single = self.kind == "scalar" or self.kind == "tensor" and not self.described["shape"]
         if self.kind == "table":
-            self.columns = [columns.Column(one, takes_fractions) for one in self.described["columns"]]
+            self.columns = [columns.Column(item, accepts_floats) for item in self.described["columns"]]
         elif self.kind == "mapping":
             fields = self.described["fields"]
             self.is_single = any(
@@ -137,9 +139,11 @@ class Inputs:
         if len(rows[0]) == 1:
             is_flat = items == "scalar" or self.described.get("shape") == [-1]
             return [value if is_flat or isinstance(value, list) else [value] for row in rows for value in row.values()]
-        names = [str(place) for place in range(len(rows[0]))]
+        names = [str(index) for index in range(len(rows[0]))]
         if set(names) != set(rows[0]):
-            raise Refused("the model was registered without column names; send each row as a list, in training order")
+            raise InvalidRequest(
+                "the model was registered without column names; send each row as a list, in training order"
+            )
         return [[row[name] for name in names] for row in rows]
 
     def read(self, rows: list[Any]) -> Any:
@@ -156,7 +160,7 @@ class Inputs:
                 name: field.read([line[at] for line in lines]) for at, (name, field) in enumerate(self.fields.items())
             }
         if self.kind == "tensor":
-            return columns.tensor(rows, self.described, self._takes_fractions)
+            return columns.tensor(rows, self.described, self._accepts_floats)
         if self.kind == "list":
             return _value(rows, self.described, "the body")
         return list(rows)
@@ -181,27 +185,30 @@ class Inputs:
         return columns.table(rows, self.columns) if self.kind == "table" else rows
 
 
-def _value(value: Any, described: Optional[dict[str, Any]], place: str, is_sure: bool = True) -> Any:
+def _value(value: Any, described: Optional[dict[str, Any]], location: str, is_strict: bool = True) -> Any:
     """A value of lists within lists, as the example had it: floats for whole numbers, which many clients write
     without a point. Earlier releases described only the first item of a list: nothing is refused by that."""
     described = described or {}
     kind = described.get("kind")
     if kind == "list":
         if not isinstance(value, list):
-            if is_sure and "alike" in described:
-                raise Refused(f"{place} is {kind_of(value)}; it must be a list")
+            if is_strict and "alike" in described:
+                raise InvalidRequest(f"{location} is {kind_of(value)}; it must be a list")
             return value
         items = described.get("items")
         if items is None:
             return value
-        is_sure = is_sure and described.get("alike", False)
-        is_body = place == "the body"
+        is_strict = is_strict and described.get("alike", False)
+        is_body = location == "the body"
         return [
-            _value(item, items, f"row {number}" if is_body else place, is_sure) for number, item in enumerate(value, 1)
+            _value(item, items, f"row {number}" if is_body else location, is_strict)
+            for number, item in enumerate(value, 1)
         ]
-    if kind == "mapping" and is_sure and not isinstance(value, dict):
-        raise Refused(f"{place} is {kind_of(value)}; it must be an object with {', '.join(described['fields'])}")
-    return columns.scalar(value, str(described.get("dtype")), place, is_sure) if kind == "scalar" else value
+    if kind == "mapping" and is_strict and not isinstance(value, dict):
+        raise InvalidRequest(
+            f"{location} is {kind_of(value)}; it must be an object with {', '.join(described['fields'])}"
+        )
+    return columns.scalar(value, str(described.get("dtype")), location, is_strict) if kind == "scalar" else value
 
 
 def schema(described: Optional[dict[str, Any]]) -> dict[str, Any]:

@@ -13,42 +13,44 @@ import struct
 import wave
 import zlib
 
-from .columns import Refused, kind_of
+from .columns import InvalidRequest, kind_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
 # Pixels of a picture: a few kilobytes may hold more than memory does.
-MOST_PIXELS = 100_000_000
+MAX_PIXELS = 100_000_000
 
 
 def _bytes(value: Any, what: str) -> bytes:
     allowed = f'{what} as base64, such as "data:...;base64,..."'
     if not isinstance(value, str):
-        raise Refused(f"a row is {kind_of(value)}; it must be {allowed}")
+        raise InvalidRequest(f"a row is {kind_of(value)}; it must be {allowed}")
     text = value.partition(",")[2] if value.startswith("data:") else value
     try:
         return base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError) as error:
-        raise Refused(f"a row is {value[:40]!r}, which is not base64; it must be {allowed}") from error
+        raise InvalidRequest(f"a row is {value[:40]!r}, which is not base64; it must be {allowed}") from error
 
 
-def picture(value: Any) -> Any:
+def image(value: Any) -> Any:
     """A picture of Pillow's."""
     import PIL.Image  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     content = _bytes(value, "an image")
     try:
         found = PIL.Image.open(io.BytesIO(content))
-        if found.width * found.height > MOST_PIXELS:
-            raise Refused(f"an image has {found.width} x {found.height} pixels; the limit is {MOST_PIXELS} in total")
+        if found.width * found.height > MAX_PIXELS:
+            raise InvalidRequest(
+                f"an image has {found.width} x {found.height} pixels; the limit is {MAX_PIXELS} in total"
+            )
         return found.convert("RGB")
     except (OSError, ValueError, SyntaxError) as error:
-        raise Refused(f"cannot decode an image: {error}") from error
+        raise InvalidRequest(f"cannot decode an image: {error}") from error
 
 
-def sound(value: Any) -> Any:
+def audio(value: Any) -> Any:
     """Samples and their rate, of a WAV file."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -59,19 +61,19 @@ def sound(value: Any) -> Any:
             width, rate, channels = file.getsampwidth(), file.getframerate(), file.getnchannels()
             samples = numpy.frombuffer(file.readframes(file.getnframes()), types[width]).astype("float32")
     except (wave.Error, EOFError, KeyError) as error:
-        raise Refused(
+        raise InvalidRequest(
             f"cannot decode the audio: {error}; expected a WAV file with 8, 16 or 32 bits per sample"
         ) from error
     samples = samples / 128 - 1 if width == 1 else samples / float(1 << (8 * width - 1))
     return {"raw": samples.reshape(-1, channels).mean(axis=1), "sampling_rate": rate}
 
 
-def written(value: Any) -> Any:
+def encode_images(value: Any) -> Any:
     """An answer with its pictures as data URLs."""
     if isinstance(value, dict):
-        return {name: written(one) for name, one in value.items()}
+        return {name: encode_images(item) for name, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [written(one) for one in value]
+        return [encode_images(item) for item in value]
     if type(value).__module__.startswith("PIL."):
         packed = io.BytesIO()
         value.save(packed, "PNG")
@@ -102,5 +104,5 @@ def _silence(rate: int) -> str:
 
 
 # What a model is tried with that has no example.
-PICTURE = grey(128)
-SOUND = _silence(16_000)
+IMAGE = grey(128)
+AUDIO = _silence(16_000)
