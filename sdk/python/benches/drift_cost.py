@@ -1,8 +1,8 @@
-"""What watching for drift adds to a request, beside what the server does for it anyway.
+"""Measures the CPU time that drift sampling adds to a request.
 
-`value` is the mean for one row of ten columns while every row is kept, the worst case, and `percent` its
-part of a request to a scikit-learn model without its HTTP. `batch_percent` is the same for rows sent by
-the thousand. All of it is processor time, which a busy machine changes less.
+`value` is the mean for one row of ten columns while every row is sampled, which is the worst case. `percent` relates it
+to a scikit-learn prediction without HTTP, and `batch_percent` does so for batches of 1,000 rows. CPU time depends less
+on machine load than wall time does.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def main() -> None:
     model, described = LogisticRegression().fit(training, [0, 1] * 250), signatures.describe(training)
 
     def cost(rows: int, requests: int) -> tuple[float, float]:
-        """Microseconds that the watch adds to a request, and percent."""
+        """Returns the overhead per request, in microseconds and in percent."""
         body, sample = json.dumps(table(rows)), Reservoir(NAMES)
         answering = watching = 0.0
         for _ in range(requests):

@@ -1,9 +1,8 @@
-"""What one call of `log_metrics` costs the training loop, with the flusher at work behind it.
+"""Measures the cost of one `log_metrics` call while the flusher thread runs.
 
-`value` is the time per call in a loop that does nothing else, the worst case: the flusher competes
-for the interpreter all the while. `total_cpu` is all processor time of the process, the flusher's
-encoding and writing included, for each call. `beside_json` is `value` beside what `json.dumps` takes for the same
-metrics in the same round: it hardly depends on the machine.
+`value` is the time per call in an otherwise empty loop. That is the worst case, because the flusher constantly competes
+for the GIL. `total_cpu` is the CPU time per call, including the flusher's encoding and writing. `beside_json` is
+`value` divided by the time of `json.dumps` for the same metrics, which hardly depends on the machine.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ ROUNDS = 5
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         os.environ["PLATFORM_SPOOL"] = folder
-        # The agent's way: the journal is written, nothing is sent from here.
+        # As under an agent: write the journal, but do not upload it.
         os.environ["PLATFORM_SENDER"] = "agent"
         os.environ["PLATFORM_SYSTEM_METRICS"] = "off"
         import engineersofai_platform as platform

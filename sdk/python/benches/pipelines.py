@@ -1,4 +1,4 @@
-"""What pipelines add to their steps: beside a bare array of the same runs, and beside Metaflow and Prefect.
+"""Measures pipeline overhead, compared with a plain array of the same runs, with Metaflow and with Prefect.
 
     PLATFORM_BINARY=target/release/platform PEERS_PYTHON=peers/bin/python python3 pipelines.py [LARGEST]
 
@@ -24,10 +24,10 @@ from pathlib import Path
 
 BINARY = os.path.abspath(os.environ.get("PLATFORM_BINARY", "target/release/platform"))
 PEERS = os.environ.get("PEERS_PYTHON")
-# A `map` of steps that reserve nothing has so many under way, and so the array and Metaflow get as many.
+# The default concurrency of a `map` whose steps reserve no resources. The array and Metaflow get the same.
 CONCURRENCY = 16
 
-# Each computes the squares of the numbers below `count`, after one step that says how many.
+# Each script has one step that returns `count`, and then squares the numbers below it.
 OURS = """\
 import engineersofai_platform as platform
 @platform.step
@@ -60,7 +60,7 @@ class Squares(FlowSpec):
         pass
 Squares()
 """
-# Its `foreach` needs two more steps, so the smallest flow is timed without it.
+# Metaflow's `foreach` needs two extra steps, so the smallest flow is timed without it.
 METAFLOW_OF_TWO = """\
 from metaflow import FlowSpec, step
 class Two(FlowSpec):
@@ -111,7 +111,7 @@ class Bench:
                 (folder / location / name).write_text(text)
 
     def time(self, *command: str) -> tuple[float, str]:
-        """Seconds that a command takes, and what it prints."""
+        """Runs a command, and returns its duration in seconds and its output."""
         folder = self.folder / ("ours" if command[0] == BINARY else "peers")
         started = time.perf_counter()
         ended = subprocess.run(command, cwd=folder, env=self.environment, capture_output=True, text=True, check=False)
@@ -120,12 +120,12 @@ class Bench:
         return time.perf_counter() - started, ended.stdout
 
     def pipeline(self, script: str, count: int, how: str = "--fresh") -> tuple[float, str]:
-        """The same for one of our pipelines."""
+        """Times a pipeline on the platform."""
         return self.time(BINARY, "pipelines", "run", script, "--param", f"count={count}", how)
 
     @contextlib.contextmanager
     def serving(self, port: int, health: str, *command: str) -> Iterator[None]:
-        """A server, from when it answers."""
+        """Starts a server and waits until it is healthy. Stops it on exit."""
         server = subprocess.Popen(command, env=self.environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
             while not answers(f"http://127.0.0.1:{port}{health}"):
@@ -148,14 +148,14 @@ def answers(url: str) -> bool:
 
 
 def free_port() -> int:
-    """Of loopback."""
+    """Returns an unused loopback port."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         return int(listener.getsockname()[1])
 
 
 def compare_with_array(bench: Bench, count: int) -> None:
-    """Prints what a pipeline adds to each step, and the memory of its own run."""
+    """Prints the overhead per step, and the peak memory of the pipeline's own run."""
     array = f"0-{count - 1}%{CONCURRENCY}"
     bare, _ = bench.time(BINARY, "run", "--gpus", "0", "--tag", "team=bench", "--array", array, "bare.py")
     mapped, printed = bench.pipeline("memory.py", count)
@@ -166,7 +166,7 @@ def compare_with_array(bench: Bench, count: int) -> None:
 
 
 def compare(tool: str, source: str, seconds_for: dict[int, list[float]]) -> None:
-    """Prints the time of two steps, what each of 100 more takes, and the lines of code."""
+    """Prints the duration of two steps, the cost of each further step, and the lines of code."""
     two, hundred = (statistics.median(seconds_for[count]) for count in (1, 101))
     figures = {"two_steps_s": round(two, 2), "each_of_100_ms": round((hundred - two) * 10, 1)}
     print(json.dumps({"bench": "pipeline_peers", "tool": tool, **figures, "lines": source.count("\n")}), flush=True)
@@ -190,7 +190,7 @@ def compare_with_peers(bench: Bench) -> None:
         lambda count: bench.time(PEERS, *([*many, str(count)] if count > 1 else ["two.py", "run"])),
     )
     port = free_port()
-    # With its server up, as ours is, and without its cache.
+    # Prefect gets the same conditions as the platform: a running server and no cache.
     bench.environment.update(PREFECT_API_URL=f"http://127.0.0.1:{port}/api", PREFECT_TASKS_REFRESH_CACHE="true")
     with bench.serving(port, "/api/health", PEERS, "-m", "prefect", "server", "start", "--port", str(port)):
         measure("prefect", PREFECT, lambda count: bench.time(PEERS, "tasks.py", str(count)))

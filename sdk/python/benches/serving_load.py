@@ -1,4 +1,4 @@
-"""Requests that a served model answers in a second, one row each, by the number of clients.
+"""Measures the throughput of a served model for single-row requests, by number of clients.
 
     python benches/serving_load.py [--clients 1,16,64] [--seconds 5]
 
@@ -29,7 +29,7 @@ sys.path[:0] = [str(HERE.parent), str(HERE.parent / "tests")]
 
 
 def request(port: int, clients: int, rows: list[Any], answers: list[Any], seconds: float, results: Any) -> None:
-    """Asks by several connections at once, each as soon as it has its answer, until the time is over."""
+    """Sends requests on several connections in a closed loop until the time is up."""
     connections = [http.client.HTTPConnection("127.0.0.1", port) for _ in range(clients)]
     sent, latencies, wrong, rejected, index = {}, [], 0, 0, 0
     ends = time.perf_counter() + seconds

@@ -6,7 +6,7 @@
         run.log_metrics({"loss": 0.1})
 
 Importing this package must stay cheap, since every script pays for it: each name is loaded when it is
-first used. `_WHERE` and the imports for type checkers name the same.
+first used. `_WHERE` and the imports for type checkers must list the same names.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ else:
     }
 
     def __getattr__(name):
-        """Loads a name, which from then on is an ordinary one."""
+        """Imports a public name on first use and caches it in the module."""
         from importlib import import_module
 
         for module, names in _WHERE.items():

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def main(arguments: Optional[list[str]] = None) -> int:
-    """Runs one command; an exit code."""
+    """Runs one command and returns its exit code."""
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform")
     parser.add_argument("--version", action="version", version=__version__)
     commands = parser.add_subparsers(dest="command", required=True)

@@ -1,4 +1,4 @@
-"""Checkpoints as a script sees them: a local snapshot when it logs one, and the one that its attempt started from.
+"""Takes local snapshots of logged checkpoints, and locates the checkpoint that this attempt resumed from.
 
 The node uploads a snapshot and records it only then, so a partial one is never restored. docs/reference/journal.md has
 the record.
@@ -21,7 +21,7 @@ from ._tracking import artifacts
 from ._tracking.journal import store_file
 
 MAX_FILES = 10_000
-# Seconds to wait before each further try to copy files that are still being written, as by another rank.
+# Delays in seconds between attempts to copy files that are still being written, for example by another rank.
 RETRY_DELAYS = (0.1, 0.4, 1.5, 3.0)
 
 
@@ -40,7 +40,7 @@ class SnapshotFile(NamedTuple):
     sha256: str
     size_bytes: int
     modified_us: int
-    # The target of a link to a folder. It has no content, and is no artifact.
+    # The target, if this is a symlink to a folder. Symlinks have no content and are not artifacts.
     link: Optional[str] = None
 
 
@@ -50,7 +50,7 @@ def _listing(paths: list[str]) -> list[tuple[str, str, int, int]]:
 
 
 def _folder_links(paths: list[str]) -> dict[str, str]:
-    """Links such as `latest`. Their targets become relative where the next attempt has them elsewhere."""
+    """Returns symlinks to folders, such as `latest`. Targets that move between attempts are made relative."""
     links = {}
     for parent, folders, _ in (entry for path in paths for entry in os.walk(path)):
         for link in filter(os.path.islink, (os.path.join(parent, name) for name in folders)):
@@ -61,10 +61,10 @@ def _folder_links(paths: list[str]) -> dict[str, str]:
 
 
 def snapshot(paths: list[str], files_folder: str) -> list[SnapshotFile]:
-    """Copies the files as they are at one moment. Raises OSError if it cannot."""
+    """Makes a consistent copy of the files. Raises OSError on failure."""
     import shutil
 
-    # In a folder of its own until all are copied, so that a failed snapshot frees its space.
+    # Stage the copies in a separate folder, so that a failed snapshot frees its space.
     staging = os.path.join(files_folder, ".snapshot-" + os.urandom(8).hex())
     for delay in (0.0, *RETRY_DELAYS):
         time.sleep(delay)
@@ -99,7 +99,7 @@ def _rank_and_count() -> tuple[int, int]:
 
 
 def _min_shards(paths: list[str]) -> int:
-    """Scripts save from rank 0, from one rank per node, or from all. This is the fewest that fit this call."""
+    """Infers the minimum shard count. Scripts save from rank 0, from one rank per node, or from all ranks."""
     rank, world = _rank_and_count()
     nodes = max(1, _number("PET_NNODES", 1))
     if rank % max(1, world // nodes) or any(re.search(rf"(rank|shard)[-_=]?0*{rank}(?!\d)", path) for path in paths):
@@ -134,7 +134,7 @@ class Sequence:
         self._saved_us = 0
 
     def expects_more(self) -> bool:
-        """Whether the previous checkpoint had a further call that this one still lacks."""
+        """Whether this checkpoint has had fewer `log_checkpoint` calls so far than the previous one."""
         return self._calls < self._previous_calls and self._series < self._previous
 
     def shard(

@@ -1,4 +1,4 @@
-"""Serving a registered model: the same request as `platform deploy` makes, held to the same rules."""
+"""Deploys a registered model, with the same request and rules as `platform deploy`."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 
     from ._registered import ModelVersion
 
-# Between two looks at a release on its way.
+# Interval for polling a release in progress.
 POLL_SECONDS = 0.5
-# How long a number is waited for that the store gives to a model registered just now.
+# How long to wait for a newly registered model to get its version number.
 VERSION_SECONDS = 30.0
 
 
 class Deployment:
-    """One version of a model on its way to being served, as it was when last looked at."""
+    """The deployment of one model version, as of the last poll."""
 
     def __init__(self, view: dict[str, Any], version: Optional[int]) -> None:
         self.model: str = view["model"]
@@ -34,18 +34,18 @@ class Deployment:
 
     @property
     def detail(self) -> Optional[str]:
-        """What it is doing, what it waits for, or why it failed."""
+        """The current activity, or the reason why the deployment waits or has failed."""
         return self._release.get("detail")
 
     @property
     def url(self) -> Optional[str]:
-        """Where this version answers; None until it does."""
+        """The URL of this version. None until it is served."""
         return self._release.get("url")
 
     def wait(self, seconds: float = 600.0) -> Deployment:
-        """Waits until it is where it was to go, and gives itself.
+        """Waits until the version reaches staging or production, as requested, and returns `self`.
 
-        Raises PlatformError with the reason when it failed, is not there in time, or waits for a second person.
+        Raises PlatformError if the deployment fails, times out or needs approval.
         """
         import time
 
@@ -59,7 +59,7 @@ class Deployment:
             try:
                 self._release = _release(request("GET", f"/v1/deployments/{self.model}"), self.version)
             except Unavailable:
-                # It goes on without us: a coordinator that restarts is back within seconds.
+                # Keep polling: the deployment continues, and a restarting coordinator is back within seconds.
                 if time.monotonic() >= until:
                     raise
         if self.state == "awaiting-approval":
@@ -75,13 +75,13 @@ class Deployment:
 
 
 def _release(view: dict[str, Any], version: Optional[int]) -> dict[str, Any]:
-    """The one of this version; the newest where none is named."""
+    """Returns the release of `version`, or the newest release if `version` is None."""
     releases: list[dict[str, Any]] = view["releases"]
     return next((release for release in releases if version in (None, release["version"])), releases[0])
 
 
 def not_released(body: dict[str, Any], state: str, explanation: str) -> Deployment:
-    """What a pipeline gets for a version that has no release."""
+    """Returns a placeholder `Deployment` for a version that a pipeline did not release."""
     release = {"version": body.get("version", 0), "state": state, "detail": explanation, "goal": None}
     return Deployment({"model": body["model"], "releases": [{**release, "settled": True, "paused": False}]}, None)
 
@@ -98,15 +98,14 @@ def deploy(
     overrides: Optional[Mapping[str, Any]] = None,
     reason: Optional[str] = None,
 ) -> Deployment:
-    """Has a registered model served: in staging, or with `production` where `/NAME` leads.
+    """Deploys a registered model to staging or, with `production`, to the URL path `/NAME`.
 
         platform.deploy(run.register_model(model, "churn"), production=True).wait().url
 
-    Without `version` the newest is served. `overrides` leaves defaults, for a `reason` that a colleague would accept:
-    `replicas`, `gpus`, `cpu_milli`, `memory_mib`, and `metric` such as `"rmse<=3.5"`. Raises PlatformError with what
-    the platform said when it refused.
+    `version` defaults to the newest. `overrides` needs a `reason`, and can set `replicas`, `gpus`, `cpu_milli`,
+    `memory_mib`, and a `metric` such as `"rmse<=3.5"`. Raises PlatformError if the platform rejects the request.
 
-    In a pipeline it waits for the decision. A version that does not pass is no error there: `state` and `detail` tell.
+    In a pipeline, this waits for the decision. A rejected version does not raise there; check `state` and `detail`.
     """
     if not isinstance(model, str):
         version = model.wait(VERSION_SECONDS) if version is None else version

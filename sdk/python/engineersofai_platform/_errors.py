@@ -1,6 +1,7 @@
-"""The one error that callers see, and the one way of saying something to the user.
+"""The SDK's exception type, and its messages on stderr.
 
-What only concerns delivery (a dead server, a full disk) is said, never raised: training goes on.
+Delivery problems, such as an unreachable server or a full disk, are reported but never raised, so that training
+continues.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ _reported: set[object] = set()
 
 
 class PlatformError(Exception):
-    """A call that cannot be done: says the value given, what is allowed and what to do next."""
+    """An SDK call failed. The message names the invalid value, what is allowed and what to do."""
 
 
 def notify(message: str, once: object = None) -> None:
@@ -30,7 +31,7 @@ def notify(message: str, once: object = None) -> None:
 
 
 def reason(error: BaseException) -> str:
-    """The shortest words for an operating-system error."""
+    """Returns a short description of an error, without errno and path."""
     if isinstance(error, OSError) and error.errno is not None:
         return os.strerror(error.errno).lower() if error.errno > 0 else str(error)
     return str(error) or type(error).__name__

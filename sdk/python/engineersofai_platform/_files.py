@@ -1,4 +1,4 @@
-"""Files that runs have kept, fetched back: each is named by its SHA-256, so a damaged one is never taken."""
+"""Downloads artifacts and verifies their SHA-256."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Union
 
-# A download that was cut off is begun again this many times in all.
+# Maximum attempts per download.
 TRIES = 3
 
 
 class Artifact:
-    """A file of a run: its path there, and its size in bytes."""
+    """A file of a run, with its `path` in the run and its `size` in bytes."""
 
     def __init__(self, view: dict[str, Any]) -> None:
         self.path: str = str(view["path"])
@@ -27,12 +27,12 @@ class Artifact:
         self.sha256: str = str(view["sha256"])
 
     def download(self, folder: Union[str, os.PathLike[str]] = ".") -> str:
-        """Writes the file into a folder, under its path in the run, and gives the path that it has now."""
+        """Downloads the file to its `path` below `folder`, and returns the local path."""
         with ApiClient() as api_client:
             return fetch(api_client, self, os.fspath(folder))
 
     def read_bytes(self) -> bytes:
-        """The content."""
+        """Downloads and returns the content."""
         with ApiClient() as api_client:
             content = api_client.fetch(f"/v1/blobs/{self.sha256}")
         if hashlib.sha256(content).hexdigest() != self.sha256:
@@ -40,7 +40,7 @@ class Artifact:
         return content
 
     def read_text(self, encoding: str = "utf-8") -> str:
-        """The content as text."""
+        """Downloads and decodes the content."""
         return self.read_bytes().decode(encoding)
 
     def __repr__(self) -> str:
@@ -48,7 +48,7 @@ class Artifact:
 
 
 def fetch(api_client: ApiClient, file: Artifact, folder: str) -> str:
-    """Writes a file below the folder, whole or not at all."""
+    """Downloads a file into `folder` atomically, and returns its path."""
     path = os.path.join(folder, *clean_name(file.path).split("/"))
     temporary = f"{path}.{os.urandom(4).hex()}.part"
     try:

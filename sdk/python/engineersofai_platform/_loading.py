@@ -1,7 +1,7 @@
-"""Loads a registered model into the process of whoever asks, from a cache that all processes of a user share.
+"""Loads a registered model into the caller's process, through a per-user download cache.
 
-Some formats run code when they are loaded, which a replica's sandbox is for and a notebook is not. There they
-are only loaded for the user who has registered them, or who says that they are trusted.
+Some formats run code when they are loaded. Unlike a replica, the caller has no sandbox, so these formats load only for
+the user who registered the model, or with `trusted=True`.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ if TYPE_CHECKING:
     from ._registered import ModelVersion
     from .server.model import Model
 
-# Numbers, text and graphs of known operators: nothing in them is run when they are loaded.
+# Formats that cannot run code when they are loaded.
 _INERT_FORMATS = {"ubj", "json", "text", "onnx"}
-# Of what Transformers saves, the rest may hold pickled objects or Python.
+# Safe file types in a Transformers folder. Others may contain pickles or Python code.
 _INERT_FILES = {".json", ".txt", ".safetensors", ".model", ".jinja", ".md"}
-# A download that was given up, by a process that was killed.
+# A partial download of this age was left by a killed process.
 _STALE_SECONDS = 24 * 3600
 
 
 class LoadedModel:
-    """A registered model in memory. `predict` answers as the deployed one does; `model` is the framework's own object."""
+    """A registered model in memory. `predict` matches the deployed model, and `model` is the framework's object."""
 
     def __init__(self, name: str, version: int, manifest: dict[str, Any], model: Model) -> None:
         from .server.local import LocalModel
@@ -70,8 +70,7 @@ def load_model(model: Union[str, ModelVersion], version: Optional[int] = None, *
 
         platform.load_model("churn", version=3).predict(rows)
 
-    Models of others whose files can run code, such as pickles, are refused unless `trusted` says that you would
-    run code of whoever has registered them.
+    Another user's model in a format that can run code, such as pickle, needs `trusted=True`.
     """
     name = model if isinstance(model, str) else model.name
     if not isinstance(model, str) and version is None:
@@ -123,7 +122,7 @@ def _version(api_client: ApiClient, name: str, version: Optional[int]) -> dict[s
 
 
 def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
-    """The folder with the files of a version. It appears there whole, under a name that follows from its content."""
+    """Downloads a version atomically into a content-addressed cache folder, and returns that folder."""
     files = [Artifact(item) for item in view["files"]]
     content = "\n".join(sorted(f"{file.sha256} {file.path}" for file in files))
     models = os.path.join(_settings.cache_folder(), "models")
@@ -134,7 +133,7 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
     try:
         os.makedirs(models, mode=0o700, exist_ok=True)
         with _file_lock(folder + ".lock"):
-            # Of the processes of one training, the first has fetched it meanwhile.
+            # Another process may have downloaded it while we waited for the lock.
             if not os.path.isdir(folder):
                 _remove_old(models)
                 os.mkdir(incoming, mode=0o700)
@@ -142,7 +141,7 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
                     fetch(api_client, file, incoming)
                 os.rename(incoming, folder)
     except OSError as error:
-        # Where no lock could be had, somebody else may have been faster.
+        # Without file locking, another process may have won the race.
         if not os.path.isdir(folder):
             raise PlatformError(
                 f"cannot cache model {name!r} in {models} ({reason(error)}); set XDG_CACHE_HOME to a folder with free "
@@ -155,7 +154,7 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
 
 @contextlib.contextmanager
 def _file_lock(path: str) -> Iterator[None]:
-    """Waits for other processes that hold the same; goes on without where files cannot be locked."""
+    """Holds an exclusive file lock. Continues without it if locking is unsupported."""
     with open(path, "wb") as file:
         try:
             import fcntl
@@ -175,7 +174,7 @@ def _remove_old(models: str) -> None:
 
 
 def _runs_code(form: str, manifest: dict[str, Any], folder: str) -> bool:
-    """Judged by what its loader does, and not by what the manifest says of itself."""
+    """Whether loading the model can run code. The manifest's own `loads_code` claim is not trusted."""
     if manifest.get("sources"):
         return True
     if form == "skops":
@@ -200,14 +199,14 @@ def _require_owner(api_client: ApiClient, name: str, view: dict[str, Any]) -> No
 
 
 def _missing(requirements: list[str]) -> list[str]:
-    """What of a model's requirements is not installed, as pip takes it on this Python."""
+    """Returns the requirements that apply to this Python and are not installed, as pip arguments."""
     from importlib import metadata
 
     wanted: dict[str, str] = {}
     for line in requirements:
         needed, _, marker = line.partition(";")
         name = re.split(r"[^A-Za-z0-9._-]", needed.strip(), maxsplit=1)[0]
-        # A package is pinned for the Pythons that have this version, and open in a second line for all others.
+        # A package may have two lines: pinned for the Python versions that it supports, and unpinned for the others.
         minors = [int(minor) for minor in re.findall(r'"3\.(\d+)"', marker)]
         is_within = not minors or min(minors) <= sys.version_info.minor <= max(minors)
         if is_within != (" or " in marker):

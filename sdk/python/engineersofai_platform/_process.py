@@ -1,4 +1,4 @@
-"""The runs that this process has open, and what becomes of them when it forks or ends."""
+"""The active pipeline driver of this process, and helpers for exceptions that end a run."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pipeline: Any = None
 
 @contextlib.contextmanager
 def using_driver(driver: Any) -> Iterator[None]:
-    """Has steps and deployments go to the driver of a pipeline."""
+    """Routes step calls and deployments to `driver` within the block."""
     global pipeline
     pipeline = driver
     try:
@@ -26,14 +26,14 @@ def using_driver(driver: Any) -> Iterator[None]:
 
 
 def is_clean_exit(error: BaseException) -> bool:
-    """Whether this ends a block or a process as planned."""
+    """Whether the exception is a normal exit, such as `sys.exit(0)`."""
     if isinstance(error, SystemExit):
         return error.code in (None, 0)
     return isinstance(error, GeneratorExit)
 
 
 def traceback_of(error: BaseException) -> str:
-    """What Python would print of it."""
+    """Formats an exception with its traceback."""
     import traceback
 
     return "".join(traceback.format_exception(type(error), error, error.__traceback__))

@@ -1,4 +1,4 @@
-"""Runs as they were recorded: found by their tags, parameters and metrics, and read back."""
+"""Searches recorded runs by tags, parameters and metrics, and reads their data."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ if TYPE_CHECKING:
     from datetime import datetime
     from typing import Any, Optional, Union, overload
 
-# Runs asked for at a time. The platform gives at most 1000, and each may have hundreds of parameters.
+# Page size. The server allows 1,000, but each run may have hundreds of parameters.
 PAGE_RUNS = 200
-# The longest series that the platform gives whole.
+# The server downsamples longer series.
 MAX_POINTS = 100_000
-# Runs that are shown of a list.
+# Maximum number of runs in a `repr`.
 SHOWN_RUNS = 20
 
 
 class RecordedRun:
-    """A run as it was recorded, when it was read."""
+    """A snapshot of a recorded run, taken when it was fetched."""
 
     def __init__(self, view: dict[str, Any], is_whole: bool = True) -> None:
         self._view = view
@@ -42,31 +42,31 @@ class RecordedRun:
         self.metrics: dict[str, float] = {key: float(item["value"]) for key, item in latest.items()}
         self.started: Optional[datetime] = _time(view.get("started_us"))
         self.ended: Optional[datetime] = _time(view.get("ended_us"))
-        # The traceback of one that has failed.
+        # The traceback, if the run failed.
         self.error: Optional[str] = view.get("error")
         self.parent: Optional[str] = view.get("parent")
 
     def _details(self) -> dict[str, Any]:
-        """Lists leave out files and models."""
+        """Fetches the full run if needed. Search results omit artifacts and models."""
         if not self._is_whole:
             self._view, self._is_whole = request("GET", f"/v1/tracking/{quoted(self.id)}"), True
         return self._view
 
     @property
     def models(self) -> list[ModelVersion]:
-        """The versions of models that it has registered; `platform.load_model` and `deploy` take them."""
+        """The model versions that the run registered. Pass them to `load_model` or `deploy`."""
         return [_registered(item) for item in self._details().get("models") or []]
 
     def artifacts(self) -> list[Artifact]:
-        """The files that it has kept."""
+        """Returns the run's artifacts."""
         return [Artifact(item) for item in self._details().get("artifacts") or []]
 
     def history(self, *keys: str, max_points: Optional[int] = None) -> Any:
         """Metrics by step: a DataFrame with the columns `step`, `time` and one for each metric, or without pandas a
         list of dictionaries.
 
-        Without names it has all that the script has logged. Of a longer series `max_points` are given, spread over it.
-        A step has several rows if a metric was logged at it more than once, in the order logged.
+        Without `keys`, returns all metrics that the script logged. Longer series are downsampled to `max_points`. If a
+        metric was logged several times at one step, that step has several rows, in logging order.
         """
         rows: dict[tuple[int, int], dict[str, Any]] = {}
         names = keys or tuple(key for key in self.metrics if not key.startswith("system/"))
@@ -89,7 +89,7 @@ class RecordedRun:
         return _table([rows[place] for place in sorted(rows)], ["step", "time", *names])
 
     def log(self) -> str:
-        """What it has printed, of a run of `platform run`."""
+        """Returns the output of a run that was started with `platform run`."""
         if not self.id.startswith("run-") or not self.id[4:].isdigit():
             raise PlatformError(f"{self.id} has no log: logs are stored only for runs started with `platform run`")
         with ApiClient() as api_client:
@@ -100,7 +100,7 @@ class RecordedRun:
 
 
 class RecordedRuns(Sequence[RecordedRun]):
-    """Runs that were found, in order. They are fetched as they are looked at."""
+    """An ordered search result. Pages are fetched lazily."""
 
     def __init__(self, where: Optional[str], order: Optional[str], limit: Optional[int]) -> None:
         self._asked = {"details": "true"}
@@ -110,13 +110,13 @@ class RecordedRuns(Sequence[RecordedRun]):
             self._asked["sort"] = order
         self._limit = limit
         self._found: list[RecordedRun] = []
-        # Where the next page begins; None: all are here.
+        # Cursor of the next page. None after the last page.
         self._after: Optional[str] = ""
-        # What is asked wrongly is said here, and not where the list is first looked at.
+        # Fetch the first page now, so that an invalid query raises here.
         self._fetch(1)
 
     def _fetch(self, count: Optional[int] = None) -> None:
-        """Has at least so many of them here, or all."""
+        """Fetches pages until `count` runs are loaded, or all runs if `count` is None."""
         if self._after is None or (count is not None and len(self._found) >= count):
             return
         with ApiClient() as api_client:
@@ -201,7 +201,7 @@ def _time(since_us: Optional[int]) -> Optional[datetime]:
     from datetime import datetime, timedelta, timezone
 
     try:
-        # Whole microseconds, which a float would round.
+        # Integer arithmetic, because a float would round the microseconds.
         return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=since_us) if since_us else None
     except OverflowError:
         # After the year 9999: an MLflow client sent microseconds as milliseconds.
@@ -227,7 +227,7 @@ def runs(where: Optional[str] = None, *, order: Optional[str] = None, limit: Opt
 
         platform.runs(where="metrics.val_loss < 0.3 and tags.team = 'nlp'", order="metrics.val_loss", limit=10)
 
-    `order` may name several with commas between, each with `desc` behind it to have the largest first.
+    `order` is a comma-separated list of fields. Add `desc` after a field for descending order.
     """
     if limit is not None and (type(limit) is not int or limit < 1):
         raise PlatformError(f"limit={limit!r} must be a positive integer")

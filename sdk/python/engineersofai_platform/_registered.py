@@ -1,4 +1,4 @@
-"""What `register_model` gives back: a name, and the number that the store gives to it in its own time."""
+"""The result of `register_model`. The server assigns the version number asynchronously."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ VERSION_SECONDS = 10.0
 
 
 class ModelVersion:
-    """A registered model. `version` is None until the store has given the number."""
+    """A registered model. `version` is None until the server has assigned it."""
 
     def __init__(self, name: str, run_id: str, look: Callable[[float], Optional[dict[str, Any]]]) -> None:
         self.name = name
@@ -23,7 +23,7 @@ class ModelVersion:
         self._version: Optional[int] = None
 
     def wait(self, seconds: float = VERSION_SECONDS) -> Optional[int]:
-        """Waits for the number; None when it did not come in time."""
+        """Waits for the version number and returns it, or None on timeout."""
         if self._version is None:
             result_for = self._look(seconds)
             if result_for is not None:

@@ -1,7 +1,7 @@
-"""Runs as the training script sees them: opened, logged to, closed whatever happens.
+"""The `Run` API, and the list of open runs, which are closed when the process exits.
 
-Nothing here touches the network. The rule for every method that training calls often is that it
-never raises and never waits; methods called once (artifacts, models) raise clear errors.
+Nothing here uses the network. Methods that the training loop calls often never raise or block. Methods that are called
+rarely, for artifacts and models, raise clear errors.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-# A traceback is kept from its end, where the cause is.
+# A longer traceback is truncated at the start, because the cause is at the end.
 TRACEBACK_CHARACTERS = 64 * 1024
 
 lock = threading.RLock()
@@ -57,7 +57,7 @@ class Run:
         self._engine = engine
         self._recorder: Recorder = Recorder(engine.spool, identity, engine.wake)
         self._closed = False
-        # A step's function has it, and must not end it.
+        # True while a pipeline step uses this run. The step's code must not close it.
         self._is_step_run = False
         self._params: dict[str, Any] = {}
         self._process = os.getpid()
@@ -73,12 +73,12 @@ class Run:
         self._save: Optional[Callable[[], object]] = None
         self._checkpoint: Optional[Checkpoint] = None
 
-    # Metrics: the one path that must cost next to nothing.
+    # Metrics. This is the hot path.
 
     def log_metrics(self, metrics: Mapping[str, Any], step: Optional[int] = None) -> None:
         """Logs numbers at a step; without one, each key counts its own steps from 0.
 
-        Returns at once and never raises: what is not a number is skipped and said once.
+        Never blocks or raises. Non-numeric values are skipped with one warning per key.
         """
         try:
             for value in metrics.values():
@@ -110,7 +110,7 @@ class Run:
         self.log_metrics({key: value}, step)
 
     def log_progress(self, done: int, total: int) -> None:
-        """Says how far the script is: `done` of `total`."""
+        """Reports that `done` of `total` units of work are complete."""
         try:
             if not self._closed:
                 self._recorder.record("progress", done=_count(done), total=_count(total))
@@ -162,7 +162,7 @@ class Run:
             self._record_now("checkpoint", at_us=saved_us, step=step, **fields)
             self._checkpoint = _checkpoints.Checkpoint(os.path.abspath(paths[0]) if paths else None, step)
         except OSError as error:
-            # Training goes on, and the previous checkpoint still counts.
+            # Training continues, and the previous checkpoint stays valid.
             notify(f"checkpoint {', '.join(paths)} was not saved: {reason(error)}")
         if stopping.save_requested and (shards is not None or not _checkpoints.sequence.expects_more()):
             stopping.saved()
@@ -174,11 +174,10 @@ class Run:
         return self._checkpoint or _checkpoints.restored()
 
     def should_checkpoint(self, *, all_ranks: bool = False) -> bool:
-        """Whether to save the work now, because the run is about to be stopped.
+        """Whether to save a checkpoint now, because the run is about to be stopped.
 
-        Ask between two steps. From the first time on a stop waits for `log_checkpoint`, for as long as the
-        platform lets it: 30 seconds. With `--warn-before` there may be up to five minutes before.
-        After the warning of a time limit training goes on.
+        Call it between training steps. After the first call, a stop waits up to 30 seconds for `log_checkpoint`.
+        `--warn-before` gives up to five minutes of notice. Training continues after a time-limit warning.
 
         With `all_ranks`, every rank of torch.distributed must call it at the same step, and all get the same
         result. A stop then ends the ranks together at the next call, so any of them may save in between.
@@ -189,8 +188,10 @@ class Run:
         return stopping.save_requested
 
     def before_stop(self, save: Callable[[], object]) -> None:
-        """Has `save` called when `should_checkpoint` would say yes: by the next `log_metrics` or
-        `log_progress`, so that it finds a whole step."""
+        """Registers `save` to be called when the run is about to be stopped.
+
+        The next `log_metrics` or `log_progress` calls it, so it never runs in the middle of a step.
+        """
         self._save = save
         stopping.listen()
 
@@ -198,7 +199,7 @@ class Run:
         save = self._save
         if save is None:
             return
-        # What it logs itself must neither call it again nor let the stop go on.
+        # Logging inside `save` must neither call it recursively nor release the stop.
         stopping.save_requested = False
         begun_us = _now_ns() // 1000
         try:
@@ -209,7 +210,7 @@ class Run:
         stopping.saved()
 
     def log_params(self, params: Mapping[str, Any]) -> None:
-        """Keeps parameters; values other than text, numbers, booleans and None are kept as text."""
+        """Logs parameters. Values other than strings, numbers, booleans and None are converted to strings."""
         from ._tracking.recorder import batches, clean_key, clean_param
 
         try:
@@ -222,7 +223,7 @@ class Run:
             self._record_now("params", params=part)
 
     def log_param(self, key: str, value: Any) -> None:
-        """Keeps one parameter."""
+        """Logs one parameter."""
         self.log_params({key: value})
 
     def set_tags(self, tags: Mapping[str, Any]) -> None:
@@ -238,7 +239,7 @@ class Run:
             self._record_now("tags", tags=part)
 
     def log_artifact(self, path: Union[str, os.PathLike[str]], name: Optional[str] = None) -> None:
-        """Keeps a file, or every file of a folder, as it is now.
+        """Logs a snapshot of a file, or of every file in a folder.
 
         `name` is its path among the artifacts of the run; by default the last part of `path`.
         """
@@ -249,35 +250,35 @@ class Run:
             return
         for relative, file in artifacts.files_of(path, name):
             if not self._store_artifact(relative, file):
-                # A full disk: the flusher tries again, and training goes on.
+                # The disk may be full. The flusher retries while training continues.
                 self._artifacts_waiting.append((relative, file))
 
     def log_text(self, text: str, name: str) -> None:
-        """Keeps text as an artifact: `run.log_text(report, "report.txt")`."""
+        """Logs text as an artifact: `run.log_text(report, "report.txt")`."""
         self._log_content("text", text, name)
 
     def log_dict(self, content: Any, name: str) -> None:
-        """Keeps a dictionary or list as JSON, or as YAML where the name ends so."""
+        """Logs a dictionary or list as JSON, or as YAML if `name` ends with .yaml or .yml."""
         self._log_content("dict", content, name)
 
     def log_table(self, table: Any, name: str) -> None:
-        """Keeps a DataFrame, a list of dictionaries or a dictionary of columns as JSON: `{"columns": …, "data": …}`."""
+        """Logs a DataFrame, a list of dictionaries or a dictionary of columns as JSON: `{"columns": …, "data": …}`."""
         self._log_content("table", table, name)
 
     def log_image(self, image: Any, name: str, step: Optional[int] = None) -> None:
-        """Keeps a picture: an array, an image of PIL, or the path of a file.
+        """Logs an image, given as an array, a PIL image or a file path.
 
-        An array has the shape (height, width), or with 1, 3 or 4 channels behind; floats go from 0 to 1.
-        With `step`, `samples.png` is kept as `samples/000007.png`, so that no step replaces another.
+        An array has the shape (height, width) or (height, width, channels) with 1, 3 or 4 channels. Floats range from 0
+        to 1. With `step=7`, `samples.png` is stored as `samples/000007.png`, so steps do not overwrite each other.
         """
         self._log_content("image", image, name, step)
 
     def log_figure(self, figure: Any, name: str) -> None:
-        """Keeps a figure of matplotlib (`.png`, `.svg`, `.pdf`) or plotly (`.html`, `.json`)."""
+        """Logs a matplotlib figure (`.png`, `.svg`, `.pdf`) or a plotly figure (`.html`, `.json`)."""
         self._log_content("figure", figure, name)
 
     def _log_content(self, kind: str, value: Any, name: str, step: Optional[int] = None) -> None:
-        """Never raises: a plot is not worth the training that it shows."""
+        """Logs an in-memory object as an artifact. Never raises, so that a bad plot cannot abort training."""
         if self._closed:
             self._warn_closed()
             return
@@ -290,7 +291,7 @@ class Run:
             notify(f"log_{kind} skipped {name!r}: {_describe_error(error)}", once=(kind, type(error)))
 
     def log_note(self, text: str) -> None:
-        """Adds a line with the time to the run's notes, its tag `note`."""
+        """Appends a timestamped line to the run's `note` tag."""
         try:
             from ._tracking import contents
 
@@ -338,14 +339,13 @@ class Run:
     ) -> ModelVersion:
         """Saves the model in its framework's own format and registers it as the next version.
 
-        `signature` describes inputs and outputs, and is read off `example` when not given. With
-        `framework="pickle"`, or a class marked with `@platform.model`, any picklable object is taken.
+        `signature` describes the inputs and outputs, and is inferred from `example` by default. Any picklable object
+        can be registered with `framework="pickle"`, or if its class is marked with `@platform.model`.
 
-        With `reference`, the inputs that it was trained on, whoever serves the model is told which column
-        has moved away from them. Only how values are spread is kept, not the rows. What it answers to them
-        is compared as well; `reference_answers` says it where the model has no `predict`.
+        Pass the training inputs as `reference` to enable drift monitoring. Only their distribution is stored, not the
+        rows. Predictions are monitored too; pass them as `reference_answers` if the model has no `predict`.
 
-        A server of it that is not ready within `ready_within_seconds` (600) is ended.
+        A server that has not loaded the model within `ready_within_seconds` (default 600) is stopped.
         """
         from ._models import saving
         from ._registered import ModelVersion
@@ -394,7 +394,7 @@ class Run:
     def _warn_closed(self) -> None:
         notify(f"run {self.id} is closed; further logging is ignored", once=("closed", self.id))
 
-    # Life and end.
+    # Lifecycle.
 
     def _open(self, tags: Mapping[str, Any], swept: Mapping[str, Any], params: Optional[Mapping[str, Any]]) -> None:
         from ._tracking import provenance
@@ -416,7 +416,7 @@ class Run:
         self._engine.deliver(self._recorder)
 
     def _tick(self, now: float) -> None:
-        """Called by the flusher: system metrics, and artifacts that the disk refused."""
+        """Samples system metrics and retries failed artifact copies. Called by the flusher."""
         if self._artifacts_waiting:
             self._retry_artifacts()
         if self._sample_seconds <= 0:
@@ -429,7 +429,7 @@ class Run:
         elif now >= self._next_sample and not self._closed:
             self._next_sample = now + self._sample_seconds
             if sample := self._system.sample():
-                # Not by log_metrics, which would run `before_stop` in this thread, in the middle of a step.
+                # Bypass `log_metrics`, which could run `before_stop` in this thread, in the middle of a step.
                 self._recorder.buffer.append((_now_ns(), None, sample))
 
     def _after_fork(self) -> None:
@@ -460,7 +460,7 @@ class Run:
         recorder.finish()
         engine.remove(recorder)
         engine.deliver(recorder)
-        # While another run of this process is open, delivery goes on behind its back.
+        # While another run is open, the upload continues in the background.
         if not open_runs:
             engine.wait_for_delivery(_settings.drain_seconds())
 
@@ -490,7 +490,7 @@ def current_run() -> Optional[Run]:
 
 
 def enclosing_run() -> Optional[str]:
-    """The run that a nested one belongs to: the last of this thread, else of any."""
+    """Returns the parent for a nested run: this thread's newest open run, or else the newest of any thread."""
     here = threading.get_ident()
     for run in reversed(open_runs):
         if run._thread == here:
@@ -499,13 +499,13 @@ def enclosing_run() -> Optional[str]:
 
 
 def run_of_current_block() -> Optional[str]:
-    """The run in whose `with` block this thread is."""
+    """Returns the id of the run whose `with` block this thread is in."""
     here = threading.get_ident()
     return next((run.id for run in reversed(open_runs) if run._block == here), None)
 
 
 def get_engine() -> Engine:
-    """Started with the first run."""
+    """Returns the engine of this process, and creates it on first use."""
     global _engine
     if _engine is None:
         from ._tracking.engine import Engine
@@ -518,14 +518,14 @@ def get_engine() -> Engine:
 
 
 def _register_exit_hook() -> None:
-    """Closes what is open when this process ends."""
+    """Arranges for open runs to be closed when the process exits."""
     global _exit_hook_registered
     if not _exit_hook_registered:
         atexit.register(_at_exit)
         _exit_hook_registered = True
     processes = sys.modules.get("multiprocessing.process")
     if processes is not None and processes.parent_process() is not None:
-        # A child of multiprocessing ends without atexit, but runs these.
+        # Children of multiprocessing skip atexit handlers, but run finalizers.
         from multiprocessing.util import Finalize
 
         Finalize(None, _at_exit, exitpriority=100)
@@ -548,7 +548,7 @@ def _after_fork() -> None:
 
 
 def _at_exit() -> None:
-    """Closes what the script left open, as failed when it ended by an error nobody caught."""
+    """Closes the runs that are still open. After an uncaught exception they are marked as failed."""
     for run in reversed(list(open_runs)):
         error = getattr(sys, "last_value", None)
         # An interactive shell keeps the last error of any cell: that says nothing about the run.

@@ -1,4 +1,4 @@
-"""What a run may read and nobody may see: tokens, keys."""
+"""Reads the secrets of a run, such as tokens and keys."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ._errors import PlatformError, reason
 
 
 def secret(name: str) -> str:
-    """The value of a secret that this run has asked for with `--secret NAME`.
+    """Returns a secret that this run requested with `--secret NAME`.
 
     Outside the platform, and with `platform run --dev`, it is the environment variable of that name. Raises
     PlatformError when there is none.

@@ -1,4 +1,4 @@
-"""Where things are: the spool, the server, and the platform run this process belongs to."""
+"""Settings from the environment and `client.json`: folders, the server, and the current platform run."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ DEFAULT_SYSTEM_METRICS_SECONDS = 10.0
 
 
 def home() -> str:
-    """`$PLATFORM_HOME`, or a folder of the user's."""
+    """Returns `$PLATFORM_HOME`, by default ~/.engineersofai-platform."""
     return os.environ.get("PLATFORM_HOME") or os.path.join(os.path.expanduser("~"), ".engineersofai-platform")
 
 
 def spool_folder() -> str:
-    """Where journals are written, without looking whether it can be."""
+    """Returns the folder for journals, without checking that it is writable."""
     return os.environ.get("PLATFORM_SPOOL") or os.path.join(home(), "spool")
 
 
 def usable_spool_folder() -> str:
-    """The spool, or a folder under the temporary one where the home cannot be written."""
+    """Creates and returns the spool folder. Falls back to the temporary directory if that fails."""
     spool = spool_folder()
     try:
         os.makedirs(spool, mode=0o700, exist_ok=True)
@@ -48,15 +48,16 @@ def usable_spool_folder() -> str:
 
 
 def cache_folder() -> str:
-    """Where what can be fetched again is kept. In the user's home, because each run has a `$PLATFORM_HOME` of its own,
-    which goes with it."""
+    """Returns the user's cache folder. It is not in `$PLATFORM_HOME`, which is deleted with each run."""
     caches = os.environ.get("XDG_CACHE_HOME") or os.path.join(os.path.expanduser("~"), ".cache")
     return os.path.join(caches, "engineersofai-platform")
 
 
 class Server:
-    """Addresses (with commas between) and token of the platform, and the authority that certifies it. In a container
-    the connection is made through a unix socket of the node's agent."""
+    """Connection settings: comma-separated URLs, a token and a CA certificate.
+
+    In a container, `socket` is the Unix socket through which the node's agent forwards connections.
+    """
 
     def __init__(
         self, url: str, token: Optional[str], authority: Optional[str] = None, socket: Optional[str] = None
@@ -68,7 +69,7 @@ class Server:
 
 
 def server() -> Optional[Server]:
-    """From `PLATFORM_URL` and `PLATFORM_TOKEN`, else from `client.json`; None: nothing configured."""
+    """Reads `PLATFORM_URL` and `PLATFORM_TOKEN`, or else `client.json`. Returns None if no server is set."""
     url = os.environ.get("PLATFORM_URL")
     token = os.environ.get("PLATFORM_TOKEN")
     if url and token and not url.startswith("https:"):
@@ -88,7 +89,7 @@ def server() -> Optional[Server]:
         notify(f"cannot read {path} ({reason(error)}); run `platform login` to write it again", once="client.json")
     config_url = config.get("url")
     config_token = config.get("token")
-    # It is no secret, and certifies one cluster alone.
+    # The CA certificate is safe to use with any URL: it is public, and certifies only one cluster.
     authority = config.get("authority")
     authority = authority if isinstance(authority, str) else None
     if url:
@@ -128,7 +129,7 @@ def platform_tags() -> dict[str, str]:
 
 
 def system_metrics_seconds(requested: Optional[float]) -> float:
-    """Seconds between samples of system metrics; 0: none."""
+    """Returns the sampling interval of system metrics in seconds. 0 disables them."""
     if requested is not None:
         return max(0.0, float(requested))
     text = os.environ.get("PLATFORM_SYSTEM_METRICS", "").strip().lower()
@@ -152,7 +153,7 @@ _CROCKFORD = "0123456789abcdefghjkmnpqrstvwxyz"
 
 
 def new_local_run() -> str:
-    """An id for a run outside the platform: sortable by time, unique without asking anybody."""
+    """Generates a unique, time-sortable id for a run outside the platform."""
     import time
 
     number = (time.time_ns() // 1_000_000 << 80) | int.from_bytes(os.urandom(10), "big")
@@ -160,7 +161,7 @@ def new_local_run() -> str:
 
 
 def check_run(run: str) -> str:
-    """Returns the id when it has the grammar of one: it names a folder of the spool."""
+    """Validates and returns a run id. Ids are used as folder names in the spool."""
     import re
 
     if isinstance(run, str) and re.fullmatch(r"(run-\d+|dev-[0-9a-f]{8}|local-[0-9A-Za-z]{26})(\.[0-9a-f]{8})?", run):

@@ -1,4 +1,4 @@
-"""Starts a run: which one it is, whose child, what to call it, and where its series go on."""
+"""`training_run`: chooses a new run's id, parent, name and initial steps."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ _VISIBILITY = "platform.visibility"
 _private: set[str] = set()
 # The first run of a process inside a platform run is that run; later ones are its children.
 _attached = False
-# The run of the step that each thread is in, until the step asks for it.
+# The run of each thread's current pipeline step, until the step calls `training_run`.
 _step_runs: dict[int, Run] = {}
 
 
 @contextlib.contextmanager
 def step_run(run: Run) -> Iterator[None]:
-    """Has the first `training_run` of a step give the step's own run, which stays open for the result."""
+    """Makes a step's first `training_run` return `run`, and keeps it open until the result is saved."""
     _step_runs[threading.get_ident()] = run
     run._is_step_run = True
     try:
@@ -49,13 +49,13 @@ def training_run(
     system_metrics_seconds: Optional[float] = None,
     private: bool = False,
 ) -> Run:
-    """Starts a run: in a `with` block, or until `close` or the end of the process.
+    """Starts a run, which lasts until its `with` block ends, `close` is called or the process exits.
 
-    Inside `platform run` the first one is the platform's run and later ones are its children. Elsewhere
-    it is a child of the run in whose `with` block it is started, with `nested=True` of the one that is
-    open, and else or with `nested=False` a run of its own.
-    `resume` goes on with the run of that id. In a step of a
-    pipeline the first one is the step's run.
+    Inside `platform run` or a pipeline step, the first call returns the platform's run, and later calls start its
+    children. Elsewhere, a run started in another run's `with` block is its child. `nested=True` makes it a child of the
+    open run even without a block, and `nested=False` makes it independent.
+
+    `resume` continues the run with that id.
 
     Your tenant can read the run. Outside the platform, `private=True` hides it and the runs nested in it.
     """
@@ -105,7 +105,7 @@ def training_run(
             identity,
             str(name or (os.environ.get("PLATFORM_RUN_NAME") if own else None) or script_name()),
             parent,
-            # One run of a process samples it; the others would only repeat the same numbers.
+            # Only one run per process samples system metrics, because others would log the same values.
             0.0 if _runs.open_runs else _settings.system_metrics_seconds(system_metrics_seconds),
         )
         if resume is not None:
@@ -125,13 +125,13 @@ def training_run(
         from ._tracking.system_metrics import configure_agent
 
         configure_agent(_settings.system_metrics_seconds(system_metrics_seconds))
-    # What sets this run apart from the others of its sweep is always among what is compared.
+    # Always log the sweep's parameters, so that its runs can be compared.
     started._open(tags, sweep_parameters() if own else {}, params)
     return started
 
 
 def continue_steps(run: Run) -> None:
-    """Lets default steps and notes go on where the stored ones end, when the server can be asked."""
+    """Continues a resumed run's default steps and notes, if the server is reachable."""
     server = None if _settings.agent_sends() else _settings.server()
     if server is None:
         return
@@ -152,7 +152,7 @@ def continue_steps(run: Run) -> None:
 
 
 def script_name() -> str:
-    """What a run is called that nobody has named."""
+    """Returns the default name of a run."""
     argument = sys.argv[0] if sys.argv else ""
     if not argument or argument in ("-c", "-m") or "ipykernel" in argument:
         return "notebook" if "ipykernel" in sys.modules else "interactive"

@@ -43,16 +43,15 @@ def sweep(
     folder: Union[str, os.PathLike[str]] = ".",
     options: Sequence[str] = (),
 ) -> str:
-    """Starts a run for each combination of parameters, and gives the id of the array they form.
+    """Starts a run for each combination of parameters, and returns the id of the run array.
 
         platform.sweep(["train.py", "--lr", "{lr}"], {"lr": [0.1, 0.01], "depth": range(2, 7)}, at_most=4)
 
-    A parameter is a list of values, or text as `platform run --sweep` takes it: `"2..6"`, or with
-    `samples` also `"0.0001..0.1:log"`. With `samples` so many are drawn, the same ones for the same
-    `seed`; `at_most` run at once. `priority` is a class of the policy, such as `"high"`, or a number.
-    `pool` is one pool or several, `["a100", "t4"]`: each run starts in the first that has room for it.
-    `options` are further flags of `platform run`. Raises PlatformError with what the platform said when
-    it refused.
+    A parameter is a list of values, or a string in the syntax of `platform run --sweep`: `"2..6"`, or with `samples`
+    also `"0.0001..0.1:log"`. `samples` draws that many random combinations, reproducibly with `seed`. `at_most` limits
+    concurrent runs. `priority` is a class such as `"high"`, or a number. `pool` is one pool or a list; each run starts
+    in the first with capacity. `options` are further flags of `platform run`. Raises PlatformError if the platform
+    rejects the sweep.
     """
     import json
     import subprocess
@@ -78,7 +77,7 @@ def sweep(
         arguments += ["--tag", f"{key}={value}"]
     if isinstance(command, str) or not command:
         raise PlatformError(f'command {command!r} must be a non-empty list such as ["train.py", "--fast"]')
-    # Behind `--`, flags that the platform has as well are the script's.
+    # Everything after `--` goes to the script, even flags that `platform run` also has.
     arguments += [*options, "--", *command]
     ended = subprocess.run(arguments, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     try:
@@ -89,7 +88,7 @@ def sweep(
 
 
 def program() -> str:
-    """Where the program `platform` is."""
+    """Returns the path of the `platform` executable."""
     import shutil
 
     found = os.environ.get("PLATFORM_BINARY") or shutil.which("platform")

@@ -55,7 +55,7 @@ def _boolean(node: Any) -> bool:
 
 
 def integer(minimum: int, maximum: float = math.inf) -> Setting:
-    """A whole number; both bounds are allowed."""
+    """An integer between two inclusive bounds."""
 
     def convert(node: Any) -> int:
         value = int(_text(node))

@@ -1,8 +1,7 @@
-"""Runs a notebook as it is: `python -m engineersofai_platform.notebook train.ipynb`.
+"""Executes a notebook: `python -m engineersofai_platform.notebook train.ipynb`.
 
-Outputs of the cells are printed while they come, the executed notebook is written beside the given
-one, and inside a platform run it becomes an artifact of that run. This process records with a writer
-of its own and neither opens nor closes the run: that is for the code in the kernel.
+Cell output is streamed, and the executed notebook is written next to the original. Inside a platform run it also
+becomes an artifact. This process has its own journal, and leaves opening and closing the run to the code in the kernel.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# The path of a socket ends at some 100 bytes.
+# Unix socket paths are limited to about 100 bytes.
 MAX_SOCKET_FOLDER = 80
 
 
 def main(arguments: Optional[list[str]] = None) -> int:
-    """Executes one notebook; an exit code."""
+    """Executes one notebook and returns the exit code."""
     import argparse
 
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform.notebook")
@@ -46,7 +45,7 @@ def main(arguments: Optional[list[str]] = None) -> int:
         return 1
     try:
         notebook = files.read(path, as_version=4)
-    except Exception as error:  # nbformat raises many kinds for a file that is no notebook
+    except Exception as error:  # nbformat raises many exception types for invalid files
         notify(
             f"{path!r} is not a notebook: {type(error).__name__}: {str(error).splitlines()[0] if str(error) else ''}"
         )
@@ -81,7 +80,7 @@ def _execute(notebook: Any, path: str, kernel: Optional[str]) -> int:
     except CellExecutionError as error:
         sys.stdout.flush()
         text = str(error).rstrip() + "\n"
-        # Colours are for people at a terminal; a log is searched.
+        # Strip ANSI colours unless stderr is a terminal, so that logs are searchable.
         sys.stderr.write(text if sys.stderr.isatty() else re.sub(r"\x1b\[[0-9;]*m", "", text))
         return 1
     except DeadKernelError:
@@ -115,7 +114,7 @@ def _client(notebook: Any, path: str, kernel: str, sockets: str) -> Any:
         print(f"[{done}/{total}] {'failed' if failed else 'done'} in {took:.1f} s", flush=True)
 
     class Streaming(NotebookClient):  # type: ignore[misc, unused-ignore]
-        """Prints what cells print, when they print it."""
+        """Streams cell output as it is produced."""
 
         def process_message(self, message: Any, cell: Any, cell_index: int) -> Any:
             kind, content = message["msg_type"], message.get("content", {})
@@ -138,7 +137,7 @@ def _client(notebook: Any, path: str, kernel: str, sockets: str) -> Any:
         on_cell_executed=on_executed,
     )
     if os.name == "posix" and len(sockets) <= MAX_SOCKET_FOLDER:
-        # Sockets in a folder of our own: other users of the node cannot listen in, as they could on TCP.
+        # Use Unix sockets in a private folder, because other users of the node could connect to a TCP port.
         kernel_process = streaming.create_kernel_manager()
         kernel_process.transport = "ipc"
         kernel_process.ip = os.path.join(sockets, "kernel")
@@ -146,7 +145,7 @@ def _client(notebook: Any, path: str, kernel: str, sockets: str) -> Any:
 
 
 def record(path: str) -> None:
-    """Keeps a file as an artifact of the platform run this process belongs to, if it does."""
+    """Logs a file as an artifact of the current platform run, if there is one."""
     run = _settings.platform_run()
     if run is None:
         return

@@ -23,7 +23,7 @@ TIMEOUT_S = 5.0
 QUIET_S = 0.25
 MAX_PARALLEL_DUMPS = 128
 NO_RESPONSE = "no response: the process is suspended, is blocked in the kernel, or has its own handler for SIGURG\n"
-# These have a RANK in their environment without being that rank.
+# Launchers and helper processes, which inherit RANK but are not workers.
 _HELPERS = re.compile(
     r"\S+( -\w+)* (\S*/)?(torchrun|accelerate|deepspeed(\.launcher\.launch)?|torch\.distributed\.(run|launch)"
     r"|engineersofai_platform\.launch|from multiprocessing\S*) "

@@ -9,7 +9,7 @@ from engineersofai_platform._models import signatures
 
 
 def approx_equal(given, wanted):
-    """Equal, but for the last digits of numbers."""
+    """Compares nested values, with a tolerance for floats."""
     if isinstance(wanted, list):
         return isinstance(given, list) and len(given) == len(wanted) and all(map(approx_equal, given, wanted))
     if isinstance(wanted, dict):

@@ -1,4 +1,4 @@
-"""A home, a store and a way to run scripts as a user would: each in a process of its own."""
+"""Fixtures: a fake tracking store, and a runner that executes scripts in a subprocess with its own home."""
 
 from __future__ import annotations
 

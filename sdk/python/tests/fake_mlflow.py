@@ -1,4 +1,4 @@
-"""The platform's MLflow API in memory, as far as an import uses it, and a source in memory. The power may go at any call."""
+"""In-memory fakes of the platform's MLflow API and of an import source. Any request can be interrupted."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FILES = "/api/2.0/mlflow-artifacts/artifacts"
 
 
 class Interrupted(BaseException):
-    """The import is killed."""
+    """Simulates killing the import."""
 
 
 def tags(fields, name="tags"):
@@ -27,7 +27,7 @@ def listed(of):
 
 
 class FakePlatform:
-    """Has the methods of `_http.Client`. Calls are counted; after `interrupt_at` of them the import ends."""
+    """Replaces `transport.Client`. Interrupts the import at request number `interrupt_at`."""
 
     def __init__(self):
         self.experiments, self.runs, self.models, self.registered, self.files = {"Default": ("0", {})}, {}, {}, {}, {}
@@ -59,7 +59,7 @@ class FakePlatform:
         response = response(fields)
         if self.calls in self.lost_responses:
             raise Unreachable("timed out")
-        # Killed after the call was done, before anything came of it.
+        # A negative `interrupt_at` interrupts after the request is applied, but before its response.
         if self.interrupt_at == -self.calls:
             raise Interrupted
         return json.loads(json.dumps(response))
@@ -130,7 +130,7 @@ class FakePlatform:
             model = self.models.get(point.pop("model_id", None))
             if model and point not in model["metrics"]:
                 model["metrics"].append(point)
-            # As far back as the platform looks.
+            # The platform deduplicates within the same window.
             if point not in run["points"][-4096:]:
                 run["points"].append(point)
         return {}
@@ -224,7 +224,7 @@ class FakePlatform:
         return {}
 
     def content(self):
-        """Everything, with the source's ids in place of those that it has made up."""
+        """Returns the complete state, with source ids in place of the generated ids."""
         origins = {id: run["tags"]["platform.import.origin"] for id, run in self.runs.items()}
         origins.update({id: model["tags"]["platform.import.origin"] for id, model in self.models.items()})
         runs, models = list(self.runs.values()), list(self.models.values())
@@ -238,7 +238,7 @@ class FakePlatform:
 
 
 class FakeSource:
-    """Has the methods of `source.Source`."""
+    """An in-memory replacement for `source.Source`."""
 
     given = "http://127.0.0.1:5000"
 

@@ -1,6 +1,6 @@
-"""Answers questions about what a fake store was sent, as docs/reference/http.md says the real one does.
+"""The query API of the fake store, following docs/reference/http.md.
 
-Of conditions it knows as much as the tests ask: comparisons with `and` between them.
+Filters support only what the tests need: comparisons joined by `and`.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ KNOWN = {"where", "sort", "limit", "after", "details"}
 
 
 class Rejected(Exception):
-    """A question that the real store does not answer either."""
+    """A query that the real store also rejects."""
 
 
 def run(store, identity):
-    """A run with all that it has recorded; None: nobody has recorded it."""
+    """Builds the view of a run from its records. Returns None for an unknown run."""
     records = store.records(identity)
     if not records:
         return None
@@ -55,7 +55,7 @@ def run(store, identity):
 
 
 def series(store, identity, requested):
-    """The values of a metric, thinned out."""
+    """Returns the downsampled points of a metric."""
     points = []
     for record in store.records(identity, "points"):
         for index, step, time_us, value in record["points"]:

@@ -1,7 +1,7 @@
-"""A tracking store in a thread, with the rules of docs/reference/journal.md and faults on demand.
+"""A fake tracking store that follows docs/reference/journal.md, with fault injection.
 
-It is strict where the real one is (gaps are conflicts, hashes are checked, tokens are needed), and
-stricter in one place: an answer lost on its way is never given again, so a sender must ask.
+Like the real store, it rejects gaps, verifies hashes and requires a token. Unlike it, it never repeats the results of a
+lost response, so the sender must query them.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ class Store:
         self.writers = {}  # (run, writer) -> records, in order
         self.blobs = {}
         self.models = {}
-        self.deployed = []  # what was asked for
-        # The answers to it and to each look after it: the last is given again, None cuts the connection.
+        self.deployed = []  # bodies of deployment requests
+        # Successive deployment responses. The last one repeats, and None drops the connection.
         self.releases = []
-        self.drop_responses = 0  # take the lines, then cut the connection
-        self.cut_before = 0  # cut the connection before taking them
-        self.fail = 0  # answer 500
-        self.delay = threading.Event()  # set: let calls pass
+        self.drop_responses = 0  # store the lines, then drop the connection
+        self.cut_before = 0  # drop the connection before storing the lines
+        self.fail = 0  # respond with 500
+        self.delay = threading.Event()  # requests block while this is clear
         self.delay.set()
         self.foreign = set()  # runs that this token may read and not change
         self.hidden = set()  # runs that belong to somebody else
-        self.user = "ada"  # whose token it is
-        self.users = {}  # who has recorded a run, where that is somebody else
+        self.user = "ada"  # the token's owner
+        self.users = {}  # run -> owner, if different from `user`
         self.logs = {}
-        self.queries = []  # what was read, in order
+        self.queries = []  # GET requests, in order
         self.posts = 0
         self.changed = threading.Condition()
         store = self
@@ -122,7 +122,7 @@ class Store:
                     return None
                 if "code" in release:
                     return self.respond(422, release)
-                # A newer one is always there: only the version that was asked for counts.
+                # Always include a newer release, which the client must ignore.
                 newer = {"version": release["version"] + 1, "state": "failed", "settled": True, "detail": "another"}
                 self.respond(200, {"model": "churn", "releases": [newer, release]})
 

@@ -1,4 +1,4 @@
-"""A server of one model as a process of its own, and the folder that a registration leaves."""
+"""Helpers that save a model to a folder and serve it in a subprocess."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TIMEOUT_SECONDS = 180
 
 
 class Server:
-    """A server of the model in a folder: on a port, or on a socket that its arguments or variables name."""
+    """A model server on a free port, or on the socket given in its arguments or environment."""
 
     def __init__(self, folder, *arguments, name="churn", version="3", **variables):
         self.path = variables.get("PLATFORM_SERVE_SOCKET")
@@ -41,7 +41,7 @@ class Server:
         )
 
     def connect(self):
-        """A connection of its own."""
+        """Opens a new connection."""
         if self.path is None:
             return socket.create_connection(("127.0.0.1", self.port), TIMEOUT_SECONDS)
         connection = socket.socket(socket.AF_UNIX)
@@ -54,7 +54,7 @@ class Server:
         return connection
 
     def request(self, path, body=None, headers=None, method=None):
-        """Status, JSON or text, and headers of the answer."""
+        """Returns the response's status, body (JSON or text) and headers."""
         content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         connection = http.client.HTTPConnection("localhost")
         connection.sock = self.connect()
@@ -78,25 +78,25 @@ class Server:
         pytest.fail(f"{path} did not become {status}: {self.process.communicate()[1]}")
 
     def wait_until_closed(self):
-        """Until it has heard a signal: nobody is let in any more."""
+        """Waits until the server stops accepting connections."""
         with contextlib.suppress(OSError):
             while True:
                 self.connect().close()
 
     def end(self):
-        """Exit code and what was said."""
+        """Waits for the server to exit, and returns its exit code and stderr."""
         _, output = self.process.communicate(timeout=TIMEOUT_SECONDS)
         return self.process.returncode, output
 
 
 def registered(folder, model, **options):
-    """The folder of a model, as a registration leaves it in the store."""
+    """Saves a model as `register_model` does, and returns its folder."""
     saved = saving.save(model, "churn", str(folder / "files"), run="run-1", **options)
     return assemble_model_folder(folder, saved.files)
 
 
 def assemble_model_folder(folder, files):
-    """The folder of a model whose files are there by their hashes."""
+    """Builds a model folder from content-addressed files."""
     for file in files:
         path = folder / "model" / file["path"]
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -4,7 +4,7 @@ import pytest
 
 from engineersofai_platform import PlatformError, config
 
-# Only that environment has PyYAML.
+# Only the system environment has PyYAML.
 pytestmark = pytest.mark.system
 SETTINGS = {"target": config.TEXT, "ignored": config.TEXT_LIST, "rate": config.number(0, 1), "again": config.BOOLEAN}
 

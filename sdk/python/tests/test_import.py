@@ -1,4 +1,4 @@
-"""The import of an MLflow server: what refers to what, and that a cut at any call leaves nothing missing or twice."""
+"""The MLflow import translates references, and resumes after any interruption without losses or duplicates."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MODEL = "m-" + "d" * 32
 
 @pytest.fixture
 def source(tmp_path):
-    """A parent that began after its child, a model of the child, and versions of which one was deleted."""
+    """A source with a parent run that started after its child, a logged model, and a gap in version numbers."""
     source = FakeSource(tmp_path)
     loss = [(step, float("nan") if step == 3 else step / 7) for step in range(50)]
     child = source.add_run(
@@ -70,7 +70,7 @@ def source(tmp_path):
 def start(source, platform, monkeypatch):
     monkeypatch.setattr(target, "Client", lambda server, timeout_seconds: platform)
     monkeypatch.setattr(target.time, "sleep", lambda seconds: None)
-    # So that a few values take several calls.
+    # Small batches, so that a few points need several requests.
     monkeypatch.setattr(batch, "MAX_METRICS", 20)
     monkeypatch.setattr(runs, "_RESENT_POINTS", 20)
     progress = Progress(io.StringIO())
@@ -79,7 +79,7 @@ def start(source, platform, monkeypatch):
     return work
 
 
-def test_what_runs_and_models_name_is_what_they_have_become(source, monkeypatch):
+def test_references_are_translated_to_platform_ids(source, monkeypatch):
     platform = FakePlatform()
     work = start(source, platform, monkeypatch)
     assert work.progress.reasons == []
@@ -87,7 +87,7 @@ def test_what_runs_and_models_name_is_what_they_have_become(source, monkeypatch)
     by_origin = {run["tags"]["platform.import.origin"]: (id, run) for id, run in platform.runs.items()}
     (parent, _), (child, run) = by_origin[PARENT], by_origin[CHILD]
     assert run["tags"]["mlflow.parentRunId"] == parent
-    # What people have written stays.
+    # Ids in user tags are not translated.
     assert run["tags"]["note"] == PARENT
     assert run["info"]["status"] == "FINISHED" and run["info"]["end_time"] == 9
     assert len(run["points"]) == 51 and run["points"][3]["value"] == "NaN"
@@ -101,12 +101,12 @@ def test_what_runs_and_models_name_is_what_they_have_become(source, monkeypatch)
     assert versions["1"]["source"] == f"mlflow-artifacts:/1/{child}/artifacts/odd"
     assert versions["1"]["stage"] == "Production"
     assert versions["3"]["source"] == f"models:/{model}"
-    # Its run is gone, so its files were brought by themselves.
+    # This version's run is deleted, so its files became a separate logged model.
     copied = versions["4"]["source"][len("models:/") :]
     assert platform.files[f"0/models/{copied}/artifacts/model.pkl"] == b"model"
 
 
-def test_an_import_that_is_cut_at_any_call_ends_as_one_that_is_not(source, monkeypatch):
+def test_import_resumes_after_interruption_at_any_request(source, monkeypatch):
     whole = FakePlatform()
     start(source, whole, monkeypatch)
     content, calls = whole.content(), whole.calls
@@ -124,7 +124,7 @@ def test_an_import_that_is_cut_at_any_call_ends_as_one_that_is_not(source, monke
         assert work.progress.reasons == []
 
 
-def test_an_answer_that_is_lost_creates_nothing_twice(source, monkeypatch):
+def test_lost_responses_create_no_duplicates(source, monkeypatch):
     whole = FakePlatform()
     start(source, whole, monkeypatch)
     platform = FakePlatform()
@@ -133,14 +133,14 @@ def test_an_answer_that_is_lost_creates_nothing_twice(source, monkeypatch):
     assert platform.content() == whole.content()
 
 
-def test_what_is_whole_is_passed_over_and_runs_that_went_on_are_completed(source, monkeypatch):
+def test_reimport_skips_complete_runs_and_updates_active_ones(source, monkeypatch):
     platform = FakePlatform()
     run = source.add_run("e" * 32, status="RUNNING", metrics={"x": [(0, 1.0)]}, files=["checkpoint"])
     start(source, platform, monkeypatch)
     assert start(source, platform, monkeypatch).progress.skipped == 2
     run.info.status, run.info.end_time = "FINISHED", 99
     run.data.metrics["x"].append((1, 2.0))
-    # As large as the one before.
+    # Different content of the same size.
     (source.root / run.info.run_id / "checkpoint").write_text("CHECKPOINT")
     assert start(source, platform, monkeypatch).progress.skipped == 2
     there = next(item for item in platform.runs.values() if item["tags"]["platform.import.origin"] == run.info.run_id)
@@ -149,7 +149,7 @@ def test_what_is_whole_is_passed_over_and_runs_that_went_on_are_completed(source
     assert start(source, platform, monkeypatch).progress.skipped == 3
 
 
-def test_what_the_platform_refuses_is_named_and_takes_nothing_with_it(source, monkeypatch):
+def test_rejected_entries_are_reported_and_the_rest_is_imported(source, monkeypatch):
     platform = FakePlatform()
     source.add_run("e" * 32, params={"a": "1", "b*": "2", "c": "3"})
     source.add_run("1" * 32, tags={"mlflow.parentRunId": "2" * 32})
@@ -163,7 +163,7 @@ def test_what_the_platform_refuses_is_named_and_takes_nothing_with_it(source, mo
     assert rows["runs"][0] == 5 and rows["runs"][1] < 5
 
 
-def test_sources_that_are_not_there_are_refused_and_not_created(tmp_path, monkeypatch):
+def test_missing_source_is_rejected_and_not_created(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "project" / "mlruns").mkdir(parents=True)
     for given, output in [

@@ -1,4 +1,4 @@
-"""What every script pays for: imports, names, types, and the notebook runner."""
+"""Import cost, module names, and the notebook runner."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def journal(spool):
     return [json.loads(line) for path in spool.glob("run-5/w-*/0*.ndjson") for line in path.read_text().splitlines()]
 
 
-def test_a_notebook_runs_as_it_is_and_is_kept(script):
+def test_notebook_is_executed_and_saved_as_an_artifact(script):
     notebook(
         script.folder,
         "import engineersofai_platform as platform\nrun = platform.training_run()\nprint('hello', run.id)",
@@ -77,7 +77,7 @@ def test_a_notebook_runs_as_it_is_and_is_kept(script):
     assert len(list(spool.glob("run-5/w-*/closed"))) == 2
 
 
-def test_a_notebook_whose_cell_fails_is_kept_and_fails(script):
+def test_failing_notebook_is_saved_and_exits_with_an_error(script):
     notebook(script.folder, "print('before')", "raise ValueError('exploded')", "print('never')")
     spool = script.folder / "spool"
     result = script.module("engineersofai_platform.notebook", "train.ipynb", PLATFORM_SPOOL=spool, **PLATFORM)
@@ -94,5 +94,5 @@ def test_a_notebook_without_nbclient_says_what_to_install(script):
     assert "pip install nbclient ipykernel" in err
 
 
-def test_a_notebook_that_is_not_there_or_is_none_is_a_usage_error(script):
+def test_missing_notebook_is_a_usage_error(script):
     assert script.module("engineersofai_platform.notebook", "gone.ipynb").returncode == 2

@@ -23,7 +23,7 @@ from engineersofai_platform.pipelines.caching import fingerprints, states
 from engineersofai_platform.pipelines.values import Decoder, Encoder, stored_in, text_of
 
 
-def test_without_a_platform_a_pipeline_is_ordinary_python(script):
+def test_pipeline_runs_in_process_without_a_server(script):
     out, err = script(
         """
         import os
@@ -65,12 +65,12 @@ def test_without_a_platform_a_pipeline_is_ordinary_python(script):
     ("options", "message"),
     [({"gpu": 1}, "no option 'gpu'"), ({"gpus": 1.5}, "a fraction of one GPU"), ({"memory": 16}, '"16G"')],
 )
-def test_a_wrong_option_of_a_step_is_refused_where_it_is_written(options, message):
+def test_invalid_step_option_is_rejected_at_declaration(options, message):
     with pytest.raises(platform.PlatformError, match=message):
         platform.step(**options)
 
 
-def test_a_map_goes_through_lists_in_step_and_gives_tuples_whole():
+def test_map_zips_lists_and_broadcasts_tuples():
     step = platform.step(lambda *args, **kwargs: (args, kwargs))
     assert step.map([1, 2], (3, 4), a=iter("xy")) == [((1, (3, 4)), {"a": "x"}), ((2, (3, 4)), {"a": "y"})]
     for arguments in [(1,), ([1], [1, 2])]:
@@ -79,7 +79,7 @@ def test_a_map_goes_through_lists_in_step_and_gives_tuples_whole():
 
 
 def round_trip(value, folder):
-    """The value after its way to another run, and the formats that it took."""
+    """Encodes and decodes a value. Returns it with the formats that were used."""
     expression = json.loads(text_of(Encoder(str(folder)).encode(value)))
     formats = collections.Counter(word for word in text_of(expression).split('"') if word in FORMATS)
     return Decoder(lambda sha256: str(folder / sha256)).decode(expression), dict(formats)
@@ -97,7 +97,7 @@ FORMATS = ("bytes", "pandas", "numpy", "xgboost", "lightgbm", "onnx", "torch", "
         ([complex(number) for number in range(100)], {"pickle": 1}),
     ],
 )
-def test_values_arrive_as_they_were(value, formats, tmp_path):
+def test_values_round_trip(value, formats, tmp_path):
     arrived, taken = round_trip(value, tmp_path)
     assert (arrived, type(arrived), taken) == (value, type(value), formats)
 
@@ -117,7 +117,7 @@ def test_tables_are_parquet_unless_that_would_change_them(tmp_path):
     ("module", "kind", "taken"),
     [("sklearn.tree", "DecisionTreeClassifier", "joblib"), ("xgboost", "XGBClassifier", "joblib")],
 )
-def test_models_travel_in_their_own_formats(module, kind, taken, tmp_path):
+def test_models_round_trip(module, kind, taken, tmp_path):
     rows = numpy.arange(20.0).reshape(-1, 1)
     model = getattr(importlib.import_module(module), kind)().fit(rows, rows[:, 0] > 9)
     arrived, formats = round_trip(model, tmp_path)
@@ -220,7 +220,7 @@ def test_a_parameter_that_does_not_fit_its_type_is_rejected(default, text):
         parameters.parse(text, parameter(default=default))
 
 
-def test_a_step_in_another_module_gets_what_the_script_assigns_there(script):
+def test_script_assignments_to_another_module_reach_its_steps(script):
     (script.folder / "steps.py").write_text("import engineersofai_platform as p\nA = B = 1\n@p.step\ndef train(): pass")
     code = """
         import steps
@@ -247,7 +247,7 @@ def test_the_state_of_a_link_includes_its_target(tmp_path):
     assert len(found) == 2
 
 
-def test_a_script_is_not_submitted_without_the_globals_that_its_guard_sets(script, online):
+def test_submission_fails_if_the_main_guard_sets_globals_that_steps_use(script, online):
     code = """
         RATE = 1
 
@@ -282,7 +282,7 @@ def test_a_local_package_is_part_of_the_requirements(line, script):
     assert hashed("1") == hashed("1") != hashed("2")
 
 
-def test_outside_a_run_a_pickle_is_not_even_fetched(tmp_path):
+def test_untrusted_pickle_is_rejected_before_download(tmp_path):
     expression = Encoder(str(tmp_path)).encode([b"inert", range(3)])
     fetched = []
     decoder = Decoder(lambda sha256: fetched.append(sha256) or str(tmp_path / sha256), runs_code=False)
@@ -337,7 +337,7 @@ def other():
         ("RATE", "0.1", "0.2", True),
     ],
 )
-def test_the_code_of_a_step_is_what_it_uses(file, before, after, counts, script):
+def test_code_hash_covers_only_code_that_the_step_uses(file, before, after, counts, script):
     def hashed(project):
         for name, text in project.items():
             (script.folder / name).write_text(text)
@@ -350,7 +350,7 @@ def test_the_code_of_a_step_is_what_it_uses(file, before, after, counts, script)
     assert (hashed(project) != hashed({**project, file: project[file].replace(before, after)})) == counts
 
 
-def test_data_is_known_by_its_content_wherever_it_is(tmp_path):
+def test_fingerprint_follows_content_for_paths_globs_and_urls(tmp_path):
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=str(tmp_path))
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -376,7 +376,7 @@ def test_data_is_known_by_its_content_wherever_it_is(tmp_path):
     assert fingerprints.shown("postgresql://ana:secret@db/sales?password=secret") == "postgresql://db/sales"
 
 
-def test_objects_in_a_store_are_known_by_their_listing():
+def test_object_store_fingerprint_uses_the_listing():
     store = fsspec.filesystem("memory")
     store.pipe("/lake/a.parquet", b"1")
     first = fingerprints.fingerprint("memory://lake")

@@ -12,7 +12,7 @@ ASK = """
     """
 
 
-def test_a_run_reads_what_it_has_asked_for_and_nothing_beside_it(script, tmp_path):
+def test_run_can_read_only_requested_secrets(script, tmp_path):
     folder = tmp_path / "secrets"
     folder.mkdir()
     (folder / "HF_TOKEN").write_bytes(b"hf_1\r\n")
@@ -26,7 +26,7 @@ def test_a_run_reads_what_it_has_asked_for_and_nothing_beside_it(script, tmp_pat
     ]
 
 
-def test_without_the_platform_a_secret_is_the_variable_of_its_name(script):
+def test_secret_falls_back_to_environment_variable_locally(script):
     code = ASK.replace("sys.argv[1:]", "['HF_TOKEN', 'S3_KEY']")
     message = script(code, HF_TOKEN="hf_2")[0].splitlines()
     assert message[0] == "'hf_2'"

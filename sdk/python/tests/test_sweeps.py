@@ -1,4 +1,4 @@
-"""What a run of a sweep knows of its parameters, and what cannot be swept."""
+"""Reading sweep parameters, and rejecting invalid sweeps."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 SWEPT = '{"depth": 3, "kind": "svm", "lr": 0.01}'
 
 
-def test_a_run_of_a_sweep_reads_its_parameters_and_others_have_none(script):
+def test_sweep_parameters_are_read_from_the_environment(script):
     code = "print(platform.sweep_parameters())"
     assert script(code)[0] == "{}\n"
     assert script(code, PLATFORM_SWEEP="no json")[0] == "{}\n"
@@ -15,7 +15,7 @@ def test_a_run_of_a_sweep_reads_its_parameters_and_others_have_none(script):
     assert script(code, PLATFORM_SWEEP=SWEPT)[0] == f"{json.loads(SWEPT)}\n"
 
 
-def test_the_parameters_of_a_sweep_are_kept_with_the_run_and_the_scripts_own_win(script, store, online):
+def test_sweep_parameters_are_logged_and_script_parameters_override_them(script, store, online):
     code = """
         with platform.training_run(name="swept", params={"lr": 0.5, "width": 8}):
             pass
@@ -27,7 +27,7 @@ def test_the_parameters_of_a_sweep_are_kept_with_the_run_and_the_scripts_own_win
     assert retained == [{"depth": 3, "kind": "svm", "lr": 0.01}, {"lr": 0.5, "width": 8}]
 
 
-def test_what_cannot_be_swept_is_said_with_what_can(script):
+def test_invalid_sweeps_are_rejected(script):
     code = """
         import sys
         asked = [

@@ -50,7 +50,7 @@ def read_column(folder, cells, type_name=None, separator=","):
         (["202502"], "%Y%m", ["2025-02-01"]),
     ],
 )
-def test_cells_keep_their_meaning(tmp_path, cells, type_name, values):
+def test_cells_are_parsed_by_inferred_or_declared_type(tmp_path, cells, type_name, values):
     assert repr(read_column(tmp_path, cells, type_name)) == repr(values)
 
 
@@ -80,7 +80,7 @@ def test_ambiguous_cells_are_rejected(tmp_path, cells, type_name, message):
         "a\tb\n1.5\tx\n2\ty\n".encode("utf-16"),
     ],
 )
-def test_layouts(tmp_path, content):
+def test_encoding_separator_and_header_are_detected(tmp_path, content):
     (tmp_path / "t").write_bytes(content)
     assert read_csv(tmp_path / "t", required=["a", "b"]).columns == {"a": [1.5, 2], "b": ["x", "y"]}
 

@@ -6,8 +6,8 @@ from . import libraries, patching
 def autolog(*, disable: bool = False) -> None:
     """Logs parameters, metrics and the class of every model that is trained from now on, without further calls.
 
-    Knows scikit-learn, XGBoost, LightGBM, PyTorch Lightning and the Trainer of Transformers. Logs to the open run, or
-    opens one for each training. Further models in the same run get nested runs. `disable=True` ends it.
+    Supports scikit-learn, XGBoost, LightGBM, PyTorch Lightning and the Transformers Trainer. Logs to the open run, or
+    opens one for each training. Further models in the same run get nested runs. `disable=True` turns it off.
 
     Inside `platform run` it also reports the checkpoints of Lightning and the Trainer, and has them save before a stop.
     Call it on every rank.

@@ -113,7 +113,7 @@ class _Training:
         return True
 
     def end(self) -> None:
-        """Stops holding back stops."""
+        """Stops deferring SIGTERM."""
         if self._is_active:
             stopping.release(keep_listening=self._script_listens)
 

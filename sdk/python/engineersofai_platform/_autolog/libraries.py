@@ -1,4 +1,4 @@
-"""How each library trains, and what it tells of it. Loaded by `autolog`, which calls these once a library is there."""
+"""Library-specific patches for `autolog`. Each is applied once its library has been imported."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ if TYPE_CHECKING:
 
     from .._runs import Run
 
-# Rows for which a trained model is asked, so that its score costs next to nothing beside the training.
+# Maximum rows used for the training score, so that scoring is cheap compared with training.
 SCORED_ROWS = 1000
 _LEARNERS = ("sklearn", "imblearn", "xgboost", "lightgbm")
 
 
 def _simple(values: dict[str, Any]) -> dict[str, Any]:
-    """What says something in a table of runs: no objects, and nothing that was left to the library."""
+    """Returns the scalar parameters. Drops objects, and None, which means the library's default."""
     known = {str(name): value for name, value in values.items() if isinstance(value, (bool, int, float, str))}
-    # NaN stands for what is missing.
+    # NaN marks a missing value.
     return {name: value for name, value in known.items() if value == value}
 
 
@@ -37,11 +37,11 @@ def _number(value: Any) -> Optional[float]:
         return None
 
 
-# scikit-learn, and whatever else trains by the `fit` of its estimators.
+# scikit-learn and compatible estimators.
 
 
 def _patch_sklearn(module: Any) -> None:
-    """Changes the estimators that are there, and those that come: most are only imported when they are used."""
+    """Patches existing and future estimator classes. Most are imported only when they are used."""
     base = module.BaseEstimator
     previous = vars(base).get("__init_subclass__")
 
@@ -66,14 +66,14 @@ def _patch_estimator(kind: Any) -> None:
 
 
 def _inner(estimator: Any) -> list[Any]:
-    """The models that it was given: those of a search or a vote, and not the trees that a forest makes itself."""
+    """Returns the estimators passed as parameters, as in a search or a vote. A forest's trees do not count."""
     given = estimator.get_params(deep=False)
     named = [item for _, item in given.get("steps") or given.get("estimators") or []]
     return [item for item in [*named, given.get("estimator")] if hasattr(item, "fit")]
 
 
 def _class_of(estimator: Any) -> str:
-    """`SVC`, `Pipeline(StandardScaler, SVC)`, `GridSearchCV(SVC)`."""
+    """Returns a name such as `SVC`, `Pipeline(StandardScaler, SVC)` or `GridSearchCV(SVC)`."""
     names = [_class_of(item) for item in _inner(estimator)]
     return type(estimator).__name__ + (f"({', '.join(names)})" if names else "")
 
@@ -81,7 +81,7 @@ def _class_of(estimator: Any) -> str:
 def _estimator_params(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
     estimator = arguments[0]
     if not hasattr(estimator, "predict") and not hasattr(estimator, "fit_predict"):
-        # It only prepares data.
+        # Preprocessors are not logged.
         return None
     last = estimator.steps[-1][1] if getattr(estimator, "steps", None) else estimator
     return {
@@ -124,7 +124,7 @@ def _scored_rows(data: Any) -> Any:
     return sys.modules["sklearn.utils"]._safe_indexing(data.tocsr() if hasattr(data, "tocsr") else data, indices)
 
 
-# XGBoost and LightGBM: their own `train`, which their estimators call, too.
+# XGBoost and LightGBM. Their estimators also call the patched `train`.
 
 
 def _patch_train(module: Any, callback: Callable[[Run], Any]) -> None:
@@ -141,7 +141,7 @@ def _patch_train(module: Any, callback: Callable[[Run], Any]) -> None:
 
     changed = with_logging(train, get_params, prepare=prepare)
     for name, item in list(sys.modules.items()):
-        # Its own modules have imported the function by name.
+        # The library's submodules hold their own references to the function.
         if name.partition(".")[0] == module.__name__ and vars(item).get("train") is train:
             patch_attribute(item, "train", changed)
 
@@ -150,7 +150,7 @@ def _patch_xgboost(module: Any) -> None:
     base: Any = module.callback.TrainingCallback
 
     class LoggingCallback(base):  # type: ignore[misc]
-        """Logs what each round was evaluated with."""
+        """Logs the evaluation metrics of each boosting round."""
 
         def __init__(self, run: Run) -> None:
             super().__init__()
@@ -169,7 +169,7 @@ def _patch_xgboost(module: Any) -> None:
 
 
 def _last(values: Any) -> Any:
-    # With a deviation behind it where it comes from a cross validation.
+    # Cross-validation reports (mean, standard deviation).
     return values[-1][0] if isinstance(values[-1], tuple) else values[-1]
 
 
@@ -185,11 +185,11 @@ def _patch_lightgbm(module: Any) -> None:
     _patch_train(module, logged)
 
 
-# PyTorch Lightning and Transformers: a trainer that tells its callbacks.
+# PyTorch Lightning and Transformers, which are logged through trainer callbacks.
 
 
 def _is_first_process() -> bool:
-    """Of the processes that train one model together, one logs."""
+    """In distributed training, only rank 0 logs."""
     return all(os.environ.get(name, "0") in ("", "0") for name in ("RANK", "LOCAL_RANK", "NODE_RANK"))
 
 
@@ -203,7 +203,7 @@ def _patch_lightning(module: Any) -> None:
     base: Any = callbacks.Callback
 
     class LoggingCallback(base):  # type: ignore[misc]
-        """Logs what the module logs: by step what it tells at every step, and the rest after each epoch."""
+        """Forwards the module's metrics: step metrics after batches, and the others after each epoch."""
 
         def __init__(self, run: Run) -> None:
             super().__init__()
@@ -219,18 +219,18 @@ def _patch_lightning(module: Any) -> None:
             return base, ()
 
         def on_train_batch_end(self, trainer: Any, *_: Any) -> None:
-            """After each batch; as often as the trainer itself logs."""
+            """Logs step metrics at the trainer's own logging interval."""
             if trainer.global_step % max(1, trainer.log_every_n_steps) == 0:
                 guarded(self._log, trainer, trainer.logged_metrics, self._epoch_keys, self._step_keys)
 
         def on_validation_end(self, trainer: Any, *_: Any) -> None:
-            """After the validation, which may come several times in an epoch."""
+            """Logs validation metrics. Validation may run several times per epoch."""
             if not trainer.sanity_checking:
                 guarded(self._log, trainer, trainer.callback_metrics, self._step_keys, self._epoch_keys)
 
         def on_train_epoch_end(self, trainer: Any, *_: Any) -> None:
-            """After each epoch, with what was gathered in it."""
-            # Kept, because reading the property again could start a reduction that the other processes never join.
+            """Logs the metrics aggregated over the epoch."""
+            # Cached, because reading the property again could start a reduction that the other processes never join.
             self._epoch_metrics = trainer.callback_metrics
             guarded(self._log, trainer, self._epoch_metrics, self._step_keys, self._epoch_keys)
 
@@ -243,12 +243,12 @@ def _patch_lightning(module: Any) -> None:
         def _log(self, trainer: Any, metrics: Any, others: set[str], ours: set[str]) -> None:
             # Lightning keeps stale tensors. Compared by identity, because a new value may equal the last one.
             fresh = {name: value for name, value in metrics.items() if self._seen.get(name) is not value}
-            # Both collections go on holding what the other one had, as it was then.
+            # Step metrics and epoch metrics each contain stale copies of the other kind.
             found = _numbers(fresh, others)
             self._seen.update({name: fresh[name] for name in found})
             # Not `|=`: with a dict view it makes a new set and leaves the caller's unchanged.
             ours.update(found)
-            # An epoch may end where its validation has just ended.
+            # Avoid duplicates: an epoch may end at the same step as its validation.
             new = {
                 name: value for name, value in found.items() if self._logged.get(name) != (trainer.global_step, value)
             }
@@ -268,7 +268,7 @@ def _patch_lightning(module: Any) -> None:
         }
 
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
-        # One of an earlier training that has failed may still be there.
+        # A failed earlier training may have left its callback behind.
         finish(run, arguments, options)
         arguments[0].callbacks.append(LoggingCallback(run))
         return options
@@ -281,7 +281,7 @@ def _patch_lightning(module: Any) -> None:
     patch_attribute(module.Trainer, "save_checkpoint", checkpoints.lightning_save(module))
 
 
-# What is told of a training with Transformers, even where nobody has changed it.
+# Transformers arguments that are logged even if they have their default value.
 _USUAL_ARGUMENTS = ("learning_rate", "num_train_epochs", "per_device_train_batch_size", "seed")
 
 
@@ -289,13 +289,12 @@ def _patch_transformers(module: Any) -> None:
     base: Any = module.TrainerCallback
 
     class LoggingCallback(base):  # type: ignore[misc]
-        """Logs what the trainer logs."""
+        """Forwards the trainer's logs to the run."""
 
         def __init__(self, run: Run) -> None:
             self._run = run
 
         def on_log(self, args: Any, state: Any, control: Any, logs: Any = None, **_: Any) -> None:
-            """Called by the trainer, as often as its arguments say."""
             guarded(lambda: self._run.log_metrics(_numbers(logs or {}, ("epoch",)), step=state.global_step))
 
     def get_params(arguments: Any, options: Any) -> Optional[dict[str, Any]]:
@@ -312,7 +311,7 @@ def _patch_transformers(module: Any) -> None:
         return {**_simple(output), "model_class": type(model).__name__, "resumable_model": model}
 
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
-        # One of an earlier training that has failed may still be there.
+        # A failed earlier training may have left its callback behind.
         arguments[0].remove_callback(LoggingCallback)
         arguments[0].add_callback(LoggingCallback(run))
         return options
@@ -324,7 +323,7 @@ def _patch_transformers(module: Any) -> None:
     patch_attribute(module.Trainer, "train", with_logging(train, get_params, prepare=prepare, finish=finish))
 
 
-# By the module after whose import the library can be changed.
+# Patch functions, keyed by the module whose import triggers them.
 PATCHES: dict[str, Callable[[Any], None]] = {
     "sklearn.base": _patch_sklearn,
     "xgboost": _patch_xgboost,

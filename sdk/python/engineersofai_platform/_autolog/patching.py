@@ -1,7 +1,7 @@
-"""`platform.autolog()`: training calls of known libraries log themselves.
+"""Patches the training calls of libraries so that they are logged.
 
-A library is changed once it has been imported by the script, now or later, and never imported from here. What the
-changed calls do beside the original is guarded: at worst nothing is logged.
+A library is patched once the script has imported it, and is never imported from here. Errors in the logging code are
+caught, so at worst nothing is logged.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from .._runs import Run
 
 _lock = threading.Lock()
-# Owner, name and former value of all that was changed, and the import hook; None: it is off.
+# Owner, name and original value of each patched attribute. None while autolog is off.
 _originals: Optional[list[tuple[Any, str, Any]]] = None
 _import_hook: Optional[_ImportHook] = None
-# The logged training of each thread. Trainings inside it, such as the candidates of a search, are part of it.
+# The training that each thread is logging. Nested trainings, such as the candidates of a search, belong to it.
 _fits: dict[int, Fit] = {}
 _ABSENT = object()
 
@@ -45,7 +45,7 @@ def install(patches: dict[str, Callable[[Any], None]]) -> None:
         sys.meta_path.insert(0, _import_hook)
     for name, patch in patches.items():
         module = sys.modules.get(name)
-        # One that is being imported right now is met by nobody: it is not whole yet.
+        # Skip a module that is still being imported, because it is only partly initialized.
         if module is not None and not getattr(module.__spec__, "_initializing", False):
             guarded(patch, module)
 
@@ -72,7 +72,7 @@ def patch_attribute(owner: Any, name: str, value: Any) -> None:
 
 
 def guarded(call: Callable[..., Any], *arguments: Any) -> Any:
-    """What a call gives back; None when it fails, which is said and does no harm."""
+    """Returns the result of `call`. If it raises, prints a warning and returns None."""
     try:
         return call(*arguments)
     except Exception as error:
@@ -82,13 +82,13 @@ def guarded(call: Callable[..., Any], *arguments: Any) -> Any:
 
 
 class _ImportHook(importlib.abc.MetaPathFinder):
-    """Has a module changed as soon as it has been imported."""
+    """Patches a module as soon as it has been imported."""
 
     def __init__(self, patches: dict[str, Callable[[Any], None]]) -> None:
         self._patches = patches
 
     def find_spec(self, name: str, path: Any, target: Optional[ModuleType] = None) -> Optional[ModuleSpec]:
-        """Finds what the others find, and listens to its loader."""
+        """Delegates to the other finders, and hooks into the loader that they return."""
         patch = self._patches.get(name)
         if patch is None:
             return None
@@ -107,7 +107,7 @@ def _patch_after_load(loader: Any, patch: Callable[[Any], None]) -> None:
     execute = loader.exec_module
 
     def exec_module(module: ModuleType) -> None:
-        # It keeps its loader, which others ask for its source and its files.
+        # The module keeps its real loader, because other code uses that to read its source and resources.
         del loader.exec_module
         execute(module)
         guarded(patch, module)
@@ -116,16 +116,16 @@ def _patch_after_load(loader: Any, patch: Callable[[Any], None]) -> None:
 
 
 class Fit:
-    """A training. Without a run it is not logged, and nor is what trains inside of it."""
+    """One training call. If `run` is None, neither it nor its nested trainings are logged."""
 
     def __init__(self) -> None:
         self.run: Optional[Run] = None
-        # Whether steps that another library tells of are this model's.
+        # Whether metrics from nested training calls belong to this model.
         self.is_one_model = False
         self._owns_run = False
 
     def open(self, params: Optional[dict[str, Any]]) -> None:
-        """Logs the parameters to the open run, or to a new one; None: it trains no model."""
+        """Logs the parameters to the open run or a new one. `params` is None if the call trains no model."""
         if params is None:
             return
         self.is_one_model = bool(params.pop("is_one_model", True))
@@ -135,7 +135,7 @@ class Fit:
         runs.log_params(self.run, params)
 
     def end(self, error: Optional[BaseException]) -> None:
-        """Ends a run that was opened for it."""
+        """Closes the run if it was opened for this training."""
         if self.run is not None and self._owns_run:
             if error is None:
                 self.run.close()
@@ -155,10 +155,11 @@ def with_logging(
     prepare: Optional[Callable[..., dict[str, Any]]] = None,
     finish: Optional[Callable[..., None]] = None,
 ) -> Callable[..., Any]:
-    """The same training call, logged.
+    """Wraps a training function so that its calls are logged.
 
-    `about(arguments, options)` gives the parameters, or None for what is no training of a model. With `prepare(run,
-    arguments, options)` the call gets other options, such as a callback. `finish(run, arguments, options)` comes after.
+    `get_params(arguments, options)` returns the parameters, or None if the call trains no model. `prepare(run,
+    arguments, options)` returns new keyword arguments, for example with a callback. `finish(run, arguments, options)`
+    runs after the training.
     """
 
     @functools.wraps(original)

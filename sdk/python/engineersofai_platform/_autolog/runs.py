@@ -12,7 +12,7 @@ from .._runs import Run
 from .._starting import training_run
 from .._tracking.recorder import clean_key, clean_param
 
-# Put before a name that the script already uses.
+# Prefix for a parameter or metric name that the script already uses.
 PREFIX = "autolog_"
 
 

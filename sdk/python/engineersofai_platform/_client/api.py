@@ -1,6 +1,6 @@
-"""Requests whose answer somebody waits for: reading runs and models, deploying.
+"""Blocking API requests, for reading runs and models and for deploying.
 
-What the platform says when it refuses becomes the error, with what it allows instead.
+A rejected request raises `PlatformError` with the server's message and the allowed values.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Unavailable(PlatformError):
 
 
 class ApiClient:
-    """One connection for several questions, in a `with` block."""
+    """A context manager that reuses one connection for several requests."""
 
     def __init__(self) -> None:
         server = _settings.server()
@@ -42,14 +42,14 @@ class ApiClient:
         self._client.close()
 
     def request(self, method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
-        """The JSON object of a good answer."""
+        """Sends a request and returns the JSON response."""
         try:
             return self._client.expect(method, path, None if body is None else json.dumps(body).encode())
         except (transport.Unreachable, transport.Rejected) as error:
             raise self._to_platform_error(error) from None
 
     def fetch(self, path: str, file: Optional[BinaryIO] = None) -> bytes:
-        """What lies at a path, or nothing once it is in `file`."""
+        """Downloads `path`. Returns the body, or writes it to `file` if one is given."""
         try:
             return self._client.fetch(path, file)
         except (transport.Unreachable, transport.Rejected) as error:
@@ -69,6 +69,6 @@ def _client(server: Server) -> transport.Client:
 
 
 def request(method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
-    """One question by itself."""
+    """Sends one request on a new connection."""
     with ApiClient() as api_client:
         return api_client.request(method, path, body)

@@ -1,7 +1,6 @@
-"""One kept-alive connection to the coordinator, with bounded patience.
+"""A keep-alive HTTP connection to the coordinator, with timeouts.
 
-Loaded when something is sent, never on import. Every call made through it may be repeated: blobs
-are content-addressed and journal lines are numbered.
+Imported on first use. Every request is safe to retry: blobs are content-addressed, and journal lines are numbered.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 
     from .._settings import Server
 
-# As every client of the platform asks for it: `SERVER_NAME` of the crate platform-transport.
+# The TLS server name of all coordinators. Must match `SERVER_NAME` in the crate platform-transport.
 SERVER_NAME = "coordinator.platform.internal"
 CONNECT_SECONDS = 3.0
 RESPONSE_TIMEOUT_SECONDS = 15.0
@@ -28,16 +27,16 @@ BLOCK_BYTES = 1024 * 1024
 
 
 class Unreachable(Exception):
-    """No answer, or one that asks to come again later."""
+    """A retryable failure: no response, or a status such as 429 or 503."""
 
     def __init__(self, message: str, is_connect_error: bool = False) -> None:
         super().__init__(message)
-        # Not even a connection could be made: nobody is there, rather than slow or out of luck.
+        # True if no connection could be established, as opposed to a slow or failing server.
         self.is_connect_error = is_connect_error
 
 
 class Rejected(Exception):
-    """An answer that will not change by asking again."""
+    """An error response that a retry would not change."""
 
     def __init__(self, status: int, message: str, body: dict[str, object]) -> None:
         super().__init__(message)
@@ -46,13 +45,13 @@ class Rejected(Exception):
         self.body = body
 
     def with_allowed(self) -> str:
-        """The message, and what the server says is allowed."""
+        """Returns the message, followed by the allowed values if the server sent any."""
         allowed = self.body.get("allowed")
         return self.message + (f"; allowed: {allowed}" if allowed else "")
 
 
 def _address(url: str) -> tuple[bool, str, Optional[int], str]:
-    """Whether by TLS, host, port and path of a URL."""
+    """Parses a URL into (uses TLS, host, port, path)."""
     parts = urlsplit(url if "//" in url else "http://" + url)
     try:
         port = parts.port
@@ -64,16 +63,17 @@ def _address(url: str) -> tuple[bool, str, Optional[int], str]:
 
 
 class _ClusterSslContext(ssl.SSLContext):
-    """Asks for the coordinators' own name at whatever address. Others, such as browsers, may be shown a certificate of
-    another authority."""
+    """Always sends `SERVER_NAME` as SNI. For other names a coordinator may present another CA's certificate."""
 
     def wrap_socket(self, *args: Any, **settings: Any) -> ssl.SSLSocket:
         return super().wrap_socket(*args, **{**settings, "server_hostname": SERVER_NAME})
 
 
 def _ssl_context(authority: Optional[str]) -> ssl.SSLContext:
-    """Whom to believe: a cluster's own authority, which certifies its coordinators as servers and nobody
-    else, at whatever address they answer; else whom the machine believes."""
+    """Trusts the cluster's CA if there is one, and otherwise the system's CAs.
+
+    The cluster's CA issues server certificates only to coordinators, so host names need no check.
+    """
     if not authority:
         return ssl.create_default_context()
     context = _ClusterSslContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -83,12 +83,12 @@ def _ssl_context(authority: Optional[str]) -> ssl.SSLContext:
 
 
 class Client:
-    """Calls one server from one thread at a time."""
+    """An HTTP client for one cluster. Not thread-safe."""
 
     def __init__(self, server: Server, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS) -> None:
         self.url = server.url
         self._timeout_seconds = timeout_seconds
-        # Any coordinator of a cluster may be asked; the one that answered last is asked first.
+        # Any coordinator can handle a request. The one that responded last is tried first.
         self._addresses = [_address(url.strip()) for url in server.url.split(",")]
         self._prefix = self._addresses[0][3]
         self._authority = server.authority
@@ -131,12 +131,11 @@ class Client:
             raise
 
     def fail_over(self) -> None:
-        """Begins with the next coordinator: this one may take connections and yet be cut off from the others."""
+        """Switches to the next coordinator. This one may accept connections while partitioned from the others."""
         self.close()
         self._addresses.append(self._addresses.pop(0))
 
     def close(self) -> None:
-        """Ends the connection."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -151,9 +150,11 @@ class Client:
         into: Optional[BinaryIO] = None,
         key: Optional[str] = None,
     ) -> tuple[int, bytes]:
-        """Status and body of an answer; raises Unreachable where there is none. The body of a good one goes
-        `into` a file where one is given, because it may not fit into memory. Calls with the same `key` make
-        their change once."""
+        """Returns the status and body of the response. Raises Unreachable if there is no response.
+
+        With `into`, a successful body is streamed to that file, because it may not fit in memory. `key` is the
+        idempotency key.
+        """
         headers = {"Accept": "application/json"}
         if self._token:
             headers["Authorization"] = "Bearer " + self._token
@@ -170,7 +171,7 @@ class Client:
                 try:
                     connection.request(method, self._prefix + path, body=body, headers=headers)
                 except (BrokenPipeError, ConnectionResetError):
-                    # A server that refuses early closes while we still send; its answer may be there.
+                    # The server may reject the request and close before the body is sent. Try to read its response.
                     if reused:
                         raise
                 result_for = connection.getresponse()
@@ -183,7 +184,7 @@ class Client:
             except (OSError, http.client.HTTPException, ValueError) as error:
                 timed_out = isinstance(error, TimeoutError) or "timed out" in str(error)
                 self.close()
-                # A kept connection may have been closed by the server meanwhile: one fresh try.
+                # The server may have closed an idle connection, so retry once on a new one.
                 if not reused or timed_out:
                     raise Unreachable(
                         "timed out" if timed_out else reason(error), is_connect_error=not connected
@@ -200,7 +201,7 @@ class Client:
         kind: str = "application/json",
         key: Optional[str] = None,
     ) -> dict[str, object]:
-        """The JSON object of a good answer; raises Refused or Unreachable for the others."""
+        """Returns the JSON of a successful response. Otherwise raises Rejected or Unreachable."""
         status, content = self.call(method, path, body, length, kind, key=key)
         result_for = _object(content)
         if 200 <= status < 300:
@@ -208,7 +209,7 @@ class Client:
         raise _failure(status, result_for)
 
     def fetch(self, path: str, into: Optional[BinaryIO] = None) -> bytes:
-        """The bytes of a good answer, or none of them where they went `into` a file."""
+        """Returns the body of a successful response, or writes it to the file `into`."""
         status, content = self.call("GET", path, into=into)
         if 200 <= status < 300:
             return content
@@ -235,7 +236,7 @@ def _failure(status: int, result_for: dict[str, object]) -> Exception:
 
 
 def _copy(result_for: http.client.HTTPResponse, into: BinaryIO) -> None:
-    # An earlier try may have got half of it.
+    # Discard partial data from an earlier attempt.
     into.seek(0)
     into.truncate()
     while True:
@@ -245,10 +246,10 @@ def _copy(result_for: http.client.HTTPResponse, into: BinaryIO) -> None:
         try:
             into.write(block)
         except OSError as error:
-            # The disk's fault, and not the server's.
+            # A local disk error must not be retried like a network error.
             raise PlatformError(f"cannot write a download ({reason(error)}); free some space") from error
 
 
 def quoted(part: str) -> str:
-    """A part of a path."""
+    """Percent-encodes one path segment."""
     return quote(part, safe="")

@@ -1,7 +1,7 @@
-"""Holds a stop back until the work is saved.
+"""Defers SIGTERM until the script has saved a checkpoint.
 
-A stop is SIGTERM, 30 seconds ahead of the end. Nothing is held until a script asks for it: one that never
-does ends by the signal at once, as any program. Where a warning was asked for, its signal is heard too.
+The platform stops a run with SIGTERM, and kills it 30 seconds later. Deferral is opt-in: by default, a script exits on
+the signal at once. If the run requested an early warning, that signal is handled too.
 
 Ranks receive a signal at different steps, and a rank that exits breaks the collectives of the others. So once a script
 calls `wanted_by_any_rank`, no rank acts on a signal by itself: all save at the same step, and exit when all have saved.
@@ -18,19 +18,18 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# A stop so soon after the work was saved waits for nothing.
+# SIGTERM is not deferred if a checkpoint was saved this recently.
 _SAVED_FOR_S = 30
-# A script may pass on the stop that its programs have heard already: so soon after the first it is the same one.
+# A wrapper script may forward a SIGTERM that this process also received. Signals this close together count as one.
 _DUPLICATE_WINDOW_S = 1
 # Whether the work should be saved now.
 save_requested = False
-# The stop that waits for it.
+# The stop signal that is deferred until the checkpoint is saved.
 _deferred_signal: Optional[int] = None
-# When that came, by time.monotonic.
+# When that signal arrived, in monotonic time.
 _deferred_at = 0.0
-# What each signal did before.
 _previous_handlers: dict[int, Any] = {}
-# When the work was last saved without a stop that waited for it, by time.monotonic.
+# Monotonic time of the last checkpoint that was saved while no stop was pending.
 _saved_at: Optional[float] = None
 _hooked = False
 # Whether the ranks decide together.
@@ -44,7 +43,7 @@ _stop_agreed = False
 
 
 def listen() -> None:
-    """Hears of stops from now on."""
+    """Installs the signal handlers."""
     global _hooked
     if _previous_handlers:
         return
@@ -68,7 +67,7 @@ def listen() -> None:
 
 
 def _block_signals() -> None:
-    """What a child is sent before Python has set it up would be lost to it."""
+    """Blocks the signals during a fork. The child would lose any that arrive before Python reinitializes it."""
     import signal
 
     signal.pthread_sigmask(signal.SIG_BLOCK, _previous_handlers)
@@ -81,7 +80,7 @@ def _unblock_signals() -> None:
 
 
 def _restore_handlers() -> None:
-    """Children of the process that hears signals end by them, as ever."""
+    """Restores the original handlers, for example so that a forked child exits on SIGTERM as usual."""
     global save_requested, _deferred_signal, _saved_at, _collective, _stop_agreed
     import signal
 
@@ -106,7 +105,7 @@ def _handle_signal(number: int, _frame: object) -> None:
         return
     if number == _deferred_signal and time.monotonic() - _deferred_at < _DUPLICATE_WINDOW_S:
         return
-    # Nobody has done much since a warning made it save: a second time would only be cut off in its midst.
+    # Do not save again right after a warning: little has changed, and the save could be cut off.
     is_saved = number == signal.SIGTERM and _saved_at is not None and time.monotonic() - _saved_at < _SAVED_FOR_S
     if number == _deferred_signal or is_saved:
         signal.signal(number, _previous_handlers.get(number) or signal.SIG_DFL)
@@ -119,7 +118,7 @@ def _handle_signal(number: int, _frame: object) -> None:
 
 
 def saved() -> None:
-    """The work is saved: a stop that waited for it goes on."""
+    """Records that a checkpoint was saved, and delivers the deferred stop signal if there is one."""
     global save_requested, _saved_at, _deferred_at
     save_requested = False
     if _collective:
@@ -127,18 +126,18 @@ def saved() -> None:
     if _deferred_signal is None:
         _saved_at = time.monotonic()
     else:
-        # Who hears it a second time lets it through; only the main thread may say what a signal does.
+        # Only the main thread can change handlers, so signal again. The handler lets the second signal through.
         _deferred_at = -_DUPLICATE_WINDOW_S
         os.kill(os.getpid(), _deferred_signal)
 
 
 def is_held() -> bool:
-    """Returns whether this process has received a stop that it has not yet obeyed."""
+    """Returns whether a stop signal is currently deferred."""
     return _deferred_signal is not None
 
 
 def is_listening() -> bool:
-    """Returns whether stops are held back."""
+    """Returns whether the signal handlers are installed."""
     return bool(_previous_handlers)
 
 
@@ -173,7 +172,7 @@ def exit_together() -> None:
 
 
 def release(*, keep_listening: bool = False) -> None:
-    """Ends the agreement between ranks. Unless the script saves by itself, a stop is no longer held back."""
+    """Leaves collective mode. Also stops deferring SIGTERM, unless `keep_listening` is set."""
     global _collective, _stop_agreed, _deferred_at, save_requested
     _collective = _stop_agreed = False
     if keep_listening:

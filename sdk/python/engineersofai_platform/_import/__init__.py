@@ -1,5 +1,5 @@
-"""Brings experiments, runs and models of an MLflow server or folder to the platform.
+"""Imports experiments, runs and models from an MLflow server or folder.
 
-`command` is where it begins. `source` reads MLflow, `target` writes to the platform, and between them `runs`,
-`models`, `registry` and `files` each copy one kind of thing. `ids` remembers what became what, and `tally` counts.
+`command` is the entry point. `source` reads from MLflow and `target` writes to the platform. `runs`, `models`,
+`registry` and `files` each copy one kind of entity. `ids` maps source ids to platform ids, and `progress` counts.
 """

@@ -1,4 +1,4 @@
-"""Gathers what is logged to a run into as few calls as MLflow's API allows."""
+"""Batches a run's metrics, parameters and tags into as few requests as MLflow's API allows."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ METRICS, PARAMS, TAGS = "metrics", "params", "tags"
 
 
 def number(value: float) -> Any:
-    """A value as JSON has it: there are no digits for some."""
+    """Encodes NaN and infinities as strings, because JSON has no such numbers."""
     if math.isfinite(value):
         return value
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
 
 
 class Batch:
-    """Calls to log-batch of one run. A call is stored whole or not at all."""
+    """Buffers log-batch requests for one run. Each request is stored atomically."""
 
     def __init__(self, platform: Platform, progress: Progress, run: str, label: str) -> None:
         self._platform = platform
@@ -35,11 +35,11 @@ class Batch:
         self._run = run
         self._label = label
         self._waiting: dict[str, list[dict[str, Any]]] = {METRICS: [], PARAMS: [], TAGS: []}
-        # Whether everything was taken.
+        # False once the platform has rejected an entry.
         self.is_complete = True
 
     def add(self, kind: str, entry: dict[str, Any]) -> None:
-        """Logs something, now or with what follows."""
+        """Buffers an entry, and flushes if the batch is full."""
         waiting = self._waiting[kind]
         waiting.append(entry)
         if len(waiting) >= MAX_PARAMS_OR_TAGS and kind != METRICS or self._count() >= MAX_METRICS:
@@ -51,7 +51,7 @@ class Batch:
             self.add(kind, {"key": key, "value": str(value)})
 
     def point(self, point: Any, metadata: Optional[dict[str, str]] = None) -> None:
-        """Logs a value of a metric; `about` names the logged model and the data set that it belongs to."""
+        """Logs a value of a metric; `metadata` names the logged model and the data set that it belongs to."""
         position = {"key": point.key, "timestamp": point.timestamp, "step": point.step}
         self.add(METRICS, {**position, "value": number(point.value), **(metadata or {})})
 
@@ -59,7 +59,7 @@ class Batch:
         return sum(len(entries) for entries in self._waiting.values())
 
     def flush(self) -> None:
-        """Sends what waits."""
+        """Sends the buffered entries."""
         if self._count():
             self._send([(kind, entry) for kind, entries in self._waiting.items() for entry in entries])
             self._waiting = {METRICS: [], PARAMS: [], TAGS: []}
@@ -72,7 +72,7 @@ class Batch:
             self._platform.request("POST", "runs/log-batch", fields)
         except Rejected as error:
             if len(entries) > 1:
-                # One that is refused takes all others of its call with it: halves find it.
+                # One invalid entry fails the entire request, so bisect to find it.
                 middle = len(entries) // 2
                 self._send(entries[:middle])
                 self._send(entries[middle:])

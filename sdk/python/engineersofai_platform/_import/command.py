@@ -1,4 +1,4 @@
-"""`import-mlflow`: everything in the order in which it refers to one another, then a count of both sides."""
+"""`import-mlflow`: copies entities in dependency order, then compares the counts on both sides."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any, Optional
 
-# Logged models that stand for versions whose run is gone are in this experiment, which every tenant has.
+# The default experiment, which every tenant has. It holds the logged models of versions whose run was deleted.
 DEFAULT = "0"
 INTERRUPTED = 130
 
 
 class Import:
-    """One import."""
+    """The state of one `import-mlflow` command."""
 
     def __init__(
         self, source: Source, platform: Platform, progress: Progress, names: Optional[list[str]] = None
@@ -42,7 +42,7 @@ class Import:
         self.names = names or []
         self.ids = Ids()
         self.counts = Counts()
-        # The platform's ids by those of the source.
+        # Maps source experiment ids to platform ids.
         self.experiments: dict[str, str] = {}
         files = Files(source, platform, progress)
         self.runs = Runs(source, platform, progress, self.ids, files, self.experiments)
@@ -60,7 +60,7 @@ class Import:
         return [item for item in found if not self.names or item.name in self.names]
 
     def registered(self, experiments: list[Any]) -> Any:
-        """Registered models with their versions. Of some experiments, those that have a version from one of them."""
+        """Yields registered models with their versions, limited to those with a version in a selected experiment."""
         ids = {item.experiment_id for item in experiments}
         for model in self.source.registered():
             versions = self.source.versions(model.name)
@@ -70,7 +70,7 @@ class Import:
                 yield model, versions
 
     def experiment(self, name: str) -> Optional[dict[str, Any]]:
-        """An experiment of the platform."""
+        """Returns the platform's experiment with this name, or None."""
         try:
             return dict(
                 self.platform.request("GET", "experiments/get-by-name", {"experiment_name": name})["experiment"]
@@ -81,7 +81,7 @@ class Import:
             raise
 
     def ensure_experiment(self, item: Any) -> None:
-        """Creates an experiment unless there is one of its name, which keeps the tags that it has."""
+        """Creates the experiment if it does not exist. An existing one gets only the tags that it lacks."""
         tags = item.tags or {}
         existing = self.experiment(item.name)
         if existing is None:
@@ -106,13 +106,13 @@ class Import:
                 self.platform.request("POST", "experiments/set-experiment-tag", fields)
 
     def counted(self, runs: Iterator[Any]) -> Iterator[Any]:
-        """Runs, which are counted as they are read."""
+        """Yields the runs while counting them."""
         for run in runs:
             self.counts.add_run(run)
             yield run
 
     def copy(self) -> None:
-        """Brings everything that is not there yet."""
+        """Copies everything that has not been imported yet."""
         experiments = self.chosen()
         for item in experiments:
             self.ensure_experiment(item)
@@ -153,7 +153,7 @@ class Import:
 
 
 def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) -> int:
-    """Runs the command; an exit code: 0 if the platform has all that the source has."""
+    """Runs the import and returns the exit code, which is 0 if nothing is missing on the platform."""
     progress = Progress()
     source = None
     try:
@@ -165,7 +165,7 @@ def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) ->
         if given.rstrip("/") in [url.strip().rstrip("/") for url in server.url.split(",")]:
             raise PlatformError(f"{given} is the platform itself; give the address of the MLflow server to import")
         platform = Platform(server, progress)
-        # Before the source, which may take long to answer.
+        # Check the platform first, because opening the source can be slow.
         platform.request("POST", "experiments/search", {"max_results": 1})
         source = Source(given, server.token)
         work = Import(source, platform, progress, names)
@@ -183,7 +183,7 @@ def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) ->
     except KeyboardInterrupt:
         progress.notify("interrupted; run the same command again to resume")
         return INTERRUPTED
-    # What was added on the platform since does not count as a difference.
+    # Extra entities on the platform do not count as a difference.
     is_complete = not progress.reasons and all(existing >= at_source for _, at_source, existing in rows)
     if not is_complete and not dry_run and not progress.reasons:
         progress.add_difference("the source changed during the import; run the same command again to import the rest")

@@ -1,4 +1,4 @@
-"""Counts what the source has, and what of it is on the platform: by what the platform answers, not by what was sent."""
+"""Verifies an import by counting the entities in the source and querying the platform for them."""
 
 from __future__ import annotations
 
@@ -25,26 +25,25 @@ KINDS = (
 
 
 class Counts:
-    """What the source has."""
+    """Counts of the entities in the source."""
 
     def __init__(self) -> None:
         self.numbers = dict.fromkeys(KINDS, 0)
         self.origins: dict[str, set[str]] = {kind: set() for kind in KINDS}
-        # Runs that go on: their copy says so.
+        # Runs that are still active in the source. Their copies are marked as unfinished.
         self.unfinished: set[str] = set()
 
     def add(self, kind: str, origin: str) -> None:
-        """Counts one thing by what it is known by."""
+        """Counts an entity, once per source id."""
         self.origins[kind].add(origin)
         self.numbers[kind] = len(self.origins[kind])
 
     def add_experiments(self, experiments: list[Any]) -> None:
-        """Counts experiments."""
         for item in experiments:
             self.add("experiments", item.name)
 
     def add_run(self, run: Any) -> None:
-        """Counts a run with what it has logged."""
+        """Counts a run, its parameters and its metrics."""
         self.add("runs", run.info.run_id)
         self.numbers["parameters"] += len(run.data.params)
         self.numbers["metrics"] += len(run.data.metrics)
@@ -59,7 +58,7 @@ class Counts:
 
 
 def compared(counts: Counts, platform: Platform) -> list[tuple[str, int, int]]:
-    """Kinds of things with their number at the source and on the platform."""
+    """Returns (kind, count in the source, count on the platform) for each kind of entity."""
     existing = dict.fromkeys(KINDS, 0)
     wanted = counts.origins
 

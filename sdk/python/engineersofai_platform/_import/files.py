@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Files:
-    """From wherever MLflow keeps them to the platform."""
+    """Copies artifacts from an MLflow artifact store to the platform."""
 
     def __init__(self, source: Source, platform: Platform, progress: Progress) -> None:
         self._source = source
@@ -27,16 +27,16 @@ class Files:
         self._progress = progress
 
     def copy(self, label: str, old: str, new: str, skip_existing: bool) -> bool:
-        """Copies what is below the artifact URI `old` to below `new`; whether all of it is there now.
+        """Copies the files under the artifact URI `old` to `new`. Returns whether all were copied.
 
-        With `may_be_there`, files that the platform has in the same size are not sent again: it keeps a file whole or
-        not at all.
+        With `skip_existing`, files that the platform has with the same size are skipped. That is safe because uploads
+        are atomic.
         """
         if not old:
             return True
         try:
             folder = self._source.folder(old)
-        # Stores of files raise whatever their libraries do.
+        # Each storage backend raises its own exception types.
         except Exception as error:
             return self._cannot_list(label, old, error)
         known = self._platform.files(new) if skip_existing and new.startswith(OWN_FILES) else {}
@@ -74,7 +74,7 @@ class Files:
     def _copy_one(self, label: str, folder: Any, path: str, new: str) -> bool:
         try:
             with tempfile.TemporaryDirectory(prefix="platform-import-") as location:
-                # Files of this machine are read where they are.
+                # Local files are read in place.
                 at_source = getattr(folder, "artifact_dir", None)
                 local = (
                     os.path.join(at_source, path) if at_source else folder.download_artifacts(path, dst_path=location)

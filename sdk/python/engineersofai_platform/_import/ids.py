@@ -1,7 +1,7 @@
-"""What became what: ids of the source, and those that the platform has given instead.
+"""Maps source ids to platform ids.
 
-The platform itself remembers them, in tags of what was imported. So an import needs no file of its own to go on where it
-was cut off, and may go on from another machine.
+The mapping is stored in tags on the platform. An interrupted import therefore needs no state file, and can resume from
+another machine.
 """
 
 from __future__ import annotations
@@ -13,39 +13,39 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Optional
 
-# Id at the source. It is set with the call that creates something, so that nothing is created twice.
+# Tag with the source id. It is set by the request that creates the entity, so that nothing is created twice.
 ORIGIN = "platform.import.origin"
-# Set last: all that the source has is there. Of a run, its value is when that run had ended.
+# Tag that is set last, once an entity is fully imported. For a run, its value is the run's end time.
 COMPLETE = "platform.import.whole"
-# A run that had not ended when it was begun here: its files may have changed since.
+# Value of `COMPLETE` for a run that was still active when it was imported. Its files may have changed since.
 UNFINISHED = "no"
 
-# Tags in which MLflow names runs and models: the parent of a run, models that it has logged.
+# MLflow's own tags may contain ids, such as those of a run's parent or its logged models.
 MLFLOW_TAG_PREFIX = "mlflow."
 PARENT = "mlflow.parentRunId"
 _ID = re.compile(r"\b(?:m-)?[0-9a-f]{32}\b")
 
 
 class Imported:
-    """Something that is on the platform."""
+    """A run or logged model that exists on the platform."""
 
     __slots__ = ("files", "id", "is_deleted", "is_new", "lacks_files", "parent", "complete")
 
     def __init__(self, id: str, files: str, complete: Optional[str] = None, is_new: bool = False) -> None:
         self.id = id
-        # Address of its files.
+        # The artifact URI.
         self.files = files
         self.complete = complete
-        # This import has begun it, and it is still empty.
+        # True if this import created it and has not filled it yet.
         self.is_new = is_new
         self.is_deleted = False
         self.lacks_files = False
-        # The parent of a run, if that was not imported: its id at the source.
+        # The source id of the run's parent, if the parent was not imported.
         self.parent: Optional[str] = None
 
 
 class Ids:
-    """Runs and logged models of the source that are on the platform."""
+    """The imported runs and logged models, by source id."""
 
     def __init__(self) -> None:
         self.runs: dict[str, Imported] = {}
@@ -54,7 +54,7 @@ class Ids:
         self.lock = threading.RLock()
 
     def add_existing_run(self, origin: str, info: dict[str, str], tags: dict[str, str]) -> None:
-        """Notes a run that an earlier import has brought."""
+        """Records a run that an earlier import created."""
         self.runs[origin] = run = Imported(info["run_id"], info["artifact_uri"], tags.get(COMPLETE))
         run.is_deleted = info.get("lifecycle_stage") == "deleted"
         if _ID.fullmatch(tags.get(PARENT, "")):
@@ -66,16 +66,16 @@ class Ids:
         return known.id if known else old
 
     def translate(self, text: str) -> str:
-        """A text with the platform's ids in place of the source's."""
+        """Replaces source ids in `text` with platform ids."""
         return _ID.sub(self._new, text)
 
     def tags(self, tags: dict[str, str]) -> dict[str, str]:
-        """Tags as the platform gets them. Those that people have written stay as they are."""
+        """Translates the ids in MLflow's own tags. User tags are unchanged."""
         return {
             key: self.translate(value) if key.startswith(MLFLOW_TAG_PREFIX) else value for key, value in tags.items()
         }
 
 
 def pairs(mapping: dict[str, str]) -> list[dict[str, str]]:
-    """Tags or parameters as MLflow's API takes them."""
+    """Converts tags or parameters to the key-value list of MLflow's API."""
     return [{"key": key, "value": str(value)} for key, value in mapping.items()]

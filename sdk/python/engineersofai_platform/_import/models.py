@@ -1,4 +1,4 @@
-"""Copies logged models: what MLflow knows of a model that a run has saved, and its files."""
+"""Copies the metadata and files of MLflow's logged models."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 
 _STATUS = {"READY": "LOGGED_MODEL_READY", "FAILED": "LOGGED_MODEL_UPLOAD_FAILED"}
 PENDING = "LOGGED_MODEL_PENDING"
-# Value of [`WHOLE`]. Files of a model that is ready do not change.
+# Value of the `COMPLETE` tag for models. A ready model's files never change.
 YES = "yes"
 
 
 class Models:
-    """Logged models of the experiments that are imported."""
+    """Imports the logged models of the selected experiments."""
 
     def __init__(
         self,
@@ -43,9 +43,9 @@ class Models:
         self.runs: Runs
 
     def collect_metrics(self, experiment: str) -> None:
-        """Tells runs which of their metrics are about a model: the platform takes both together.
+        """Records which run metrics belong to a model, because the link must be sent with the metric.
 
-        These are the only values that are kept in memory, a few for each model.
+        These are the only metric values held in memory, a few per model.
         """
         for model in self._source.models(experiment):
             for metric in model.metrics or []:
@@ -53,7 +53,7 @@ class Models:
                     self.runs.model_metrics.setdefault(metric.run_id, []).append((model.model_id, metric))
 
     def ensure(self, id: str, model: Any = None) -> Optional[str]:
-        """The platform's id of a model, which is created there unless it was. None: it is not among those imported."""
+        """Creates the model if needed and returns its platform id. Returns None if it is not being imported."""
         with self._ids.lock:
             return self._ensure(id, model)
 
@@ -66,7 +66,7 @@ class Models:
         if not experiment:
             return None
         run = model.source_run_id and self.runs.ensure(model.source_run_id)
-        # It may have been created meanwhile, for the run's sake.
+        # Creating the run may have created the model too.
         known = self._ids.models.get(id)
         return known.id if known else self.create(id, experiment, model.name, run or None, model.model_type, model)
 
@@ -93,7 +93,7 @@ class Models:
         return self._ids.models[origin].id
 
     def copy(self, model: Any) -> None:
-        """Brings a model. One that is there already is passed over."""
+        """Imports a model, unless it is already complete."""
         known = self._ids.models.get(model.model_id)
         label = f"logged model {model.name} ({model.model_id})"
         if known and known.complete:
@@ -108,7 +108,7 @@ class Models:
             self._progress.add_difference(f"{label}: {error}")
 
     def fill(self, label: str, origin: str, files: str, status: str) -> dict[str, Any]:
-        """Copies the files of a model that was created, and says that it is whole; the model as it is there."""
+        """Copies a model's files and marks it as complete. Returns the platform's view of the model."""
         known = self._ids.models[origin]
         is_complete = self._files.copy(label, files, known.files, skip_existing=not known.is_new)
         path = f"logged-models/{known.id}"
@@ -118,14 +118,14 @@ class Models:
         if is_complete and status != PENDING:
             self._platform.request("PATCH", path + "/tags", {"tags": pairs({COMPLETE: YES})})
         if is_complete:
-            # One that is pending is looked at again by the next import.
+            # The next import checks a pending model again.
             known.complete = YES if status != PENDING else UNFINISHED
         known.is_new = False
         self._progress.add(models=1)
         return existing
 
     def _compare_metrics(self, label: str, model: Any, existing: dict[str, Any]) -> None:
-        """The platform keeps the last value for each run and data set, and gets it with the metrics of that run."""
+        """Reports missing model metrics. The platform stores the last value per run and data set."""
         at_source = {(item.key, item.run_id, item.dataset_name, item.dataset_digest) for item in model.metrics or []}
         missing = len(at_source) - len(existing.get("data", {}).get("metrics", []))
         if missing > 0:

@@ -1,4 +1,4 @@
-"""Does several things at once: most of an import is waiting for two servers."""
+"""A bounded parallel loop. An import spends most of its time waiting for the two servers."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from typing import Any, Callable
 
-# More would only wait for each other: the platform writes to its database one after the other.
+# More threads would not help, because the platform serializes its database writes.
 THREADS = 8
 
 
 def for_each_parallel(function: Callable[[Any], None], items: Iterable[Any]) -> None:
-    """Calls `act` with each thing. Things are taken as they are needed, so that few are in memory."""
+    """Calls `function` on each item. Consumes `items` lazily to bound memory."""
     with ThreadPoolExecutor(THREADS) as pool:
         started: deque[Future[None]] = deque()
         try:

@@ -1,4 +1,4 @@
-"""Counts what is copied, tells how far it is, and collects why something was not."""
+"""Reports the progress of an import, and collects its failures."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Optional, TextIO
 
-# Seconds between two lines. A terminal shows one line that changes; a log would fill up with them.
+# Seconds between progress updates. A terminal redraws one line, but a log gets a new line each time.
 _ON_TERMINAL = 0.2
 _IN_LOG = 10.0
-# More would only be scrolled past; their number is given.
+# Further differences are only counted.
 _MAX_REASONS = 50
 
 
 def size(count: float) -> str:
-    """Bytes for people."""
+    """Formats a byte count with a binary unit."""
     for unit in ("B", "KiB", "MiB", "GiB"):
         if count < 1024:
             return f"{count:.0f} {unit}" if unit == "B" else f"{count:.1f} {unit}"
@@ -27,7 +27,7 @@ def size(count: float) -> str:
 
 
 class Progress:
-    """What this import has done."""
+    """The counters and failures of one import."""
 
     def __init__(self, stream: Optional[TextIO] = None) -> None:
         self._stream = stream or sys.stderr
@@ -40,14 +40,14 @@ class Progress:
         self.more_reasons = 0
 
     def add(self, **counts: int) -> None:
-        """Counts what was copied just now, and shows how far it is."""
+        """Increments counters and updates the progress line."""
         with self._lock:
             for name, count in counts.items():
                 setattr(self, name, getattr(self, name) + count)
             self.show()
 
     def add_difference(self, reason: str) -> None:
-        """Notes why something is not on the platform as it is at the source."""
+        """Records a difference between the source and the platform."""
         with self._lock:
             if reason in self.reasons:
                 return
@@ -57,7 +57,7 @@ class Progress:
                 self.more_reasons += 1
 
     def copied(self) -> dict[str, int]:
-        """Counts by what was counted."""
+        """Returns the counters for the JSON output."""
         return {
             "runs": self.runs,
             "metric_points": self.points,
@@ -68,7 +68,7 @@ class Progress:
         }
 
     def line(self) -> str:
-        """All of it in one line."""
+        """Formats the progress line."""
         seconds = max(time.monotonic() - self._started_at, 0.001)
         text = (
             f"copied {self.runs:,} runs ({self.runs / seconds:,.1f}/s), {self.points:,} metric points, "
@@ -77,21 +77,21 @@ class Progress:
         return text + (f"; {self.skipped:,} runs were already imported" if self.skipped else "")
 
     def show(self, is_last: bool = False) -> None:
-        """Shows how far it is, unless that was shown just now."""
+        """Prints the progress line, at a limited rate."""
         now = time.monotonic()
         if not is_last and now - self._shown_at < (_ON_TERMINAL if self._is_terminal else _IN_LOG):
             return
         self._shown_at = now
         line = "platform: " + self.line()
         if self._is_terminal:
-            # Spaces cover the rest of a longer line before.
+            # Pad with spaces to overwrite a longer previous line.
             self._write("\r" + line.ljust(self._width) + ("\n" if is_last else ""))
             self._width = 0 if is_last else len(line)
         else:
             self._write(line + "\n")
 
     def notify(self, message: str) -> None:
-        """A message of its own, between lines of progress."""
+        """Prints a message without garbling the progress line."""
         clear = "\r" + " " * self._width + "\r" if self._width else ""
         self._width = 0
         self._write(f"{clear}platform: {message}\n")
@@ -101,5 +101,5 @@ class Progress:
             self._stream.write(text)
             self._stream.flush()
         except (OSError, ValueError):
-            # Nobody reads it any more, which is no reason to end.
+            # A closed output stream must not abort the import.
             pass

@@ -22,17 +22,17 @@ NO_STAGE = "None"
 
 
 class Incomplete(Exception):
-    """A version that has to wait for its files."""
+    """A version cannot be created until its files have been imported."""
 
 
 def origin_of(item: Any) -> str:
-    """What tells a model or a version from a later one of the same name."""
+    """Returns an id that distinguishes a model or version from a later one with the same name."""
     version = getattr(item, "version", None)
     return f"{item.name}{f'/{version}' if version else ''}@{item.creation_timestamp}"
 
 
 class Registry:
-    """Registered models."""
+    """Imports registered models and their versions."""
 
     def __init__(self, source: Source, platform: Platform, progress: Progress, ids: Ids, models: Models) -> None:
         self._source = source
@@ -40,7 +40,7 @@ class Registry:
         self._progress = progress
         self._ids = ids
         self._models = models
-        # By model, versions that the platform has by their origin: their number, and whether they are whole.
+        # Versions on the platform: model name -> origin -> (version number, is complete).
         self._existing: dict[str, dict[str, tuple[int, bool]]] = {}
 
     def load_existing(self) -> None:
@@ -51,17 +51,17 @@ class Registry:
             self._existing.setdefault(version["name"], {})[origin] = (int(version["version"]), COMPLETE in tags)
 
     def copy(self, model: Any, versions: list[Any]) -> bool:
-        """Brings a model with its versions; whether all of it is there."""
+        """Imports a model and its versions. Returns whether all were imported."""
         name, origin = model.name, origin_of(model)
         existing = self._ensure(model, origin)
         if existing is None:
             return False
-        # Stores of MLflow disagree whether a version is a number or a text.
+        # Some MLflow stores return version numbers as strings.
         numbers = {int(version.version): self._copy_version(version) for version in versions}
         aliases = {alias["alias"] for alias in existing.get("aliases", [])}
         if COMPLETE not in tags_of(existing):
             for alias, version in (model.aliases or {}).items():
-                # The platform's own aliases stay where they are.
+                # Do not move an alias that already exists on the platform.
                 number = numbers.get(int(version))
                 if alias not in aliases and number:
                     fields = {"name": name, "alias": alias, "version": str(number)}
@@ -82,7 +82,7 @@ class Registry:
             raise
 
     def _ensure(self, model: Any, origin: str) -> Optional[dict[str, Any]]:
-        """The model on the platform, which is created unless it is there. None: it cannot be imported."""
+        """Creates the model if needed and returns it. Returns None if it cannot be imported."""
         name = model.name
         tags = {**self._ids.tags(model.tags or {}), ORIGIN: origin}
         existing = self._find(name)
@@ -96,7 +96,7 @@ class Registry:
 
                 existing = self._platform.create("registered-models/create", fields, find)["registered_model"]
             if ORIGIN not in tags_of(existing) and not self._existing.get(name):
-                # An empty one, of somebody or of a call that was cut off.
+                # Adopt an empty model, which a user or an interrupted request created.
                 for key, value in tags.items():
                     self._platform.request(
                         "POST", "registered-models/set-tag", {"name": name, "key": key, "value": value}
@@ -115,12 +115,12 @@ class Registry:
         return existing
 
     def _copy_version(self, version: Any) -> Optional[int]:
-        """The number of a version on the platform. None: it is not there, or not whole."""
+        """Imports a version, and returns its number on the platform or None on failure."""
         name, wanted, origin = version.name, int(version.version), origin_of(version)
         existing = self._existing.setdefault(name, {})
         number, is_complete = existing.get(origin, (0, False))
         try:
-            # One with a lower number was to be deleted again, see below.
+            # A lower number is a placeholder that an interrupted `_create` did not delete.
             if 0 < number < wanted:
                 self._delete(name, number)
                 number = 0
@@ -167,12 +167,11 @@ class Registry:
             number = int(created["version"])
             if number >= wanted:
                 return number
-            # Numbers of versions that were deleted at the source are used up, so that programs which name a version
-            # get the same one.
+            # Skip the numbers of versions that were deleted in the source, so that version numbers match on both sides.
             self._delete(version.name, number)
 
     def _files_of(self, version: Any, origin: str) -> dict[str, Any]:
-        """Where the platform finds the files of a version, and what has made them."""
+        """Returns the request fields that locate a version's files and name its run."""
         source = str(version.source or "")
         id = getattr(version, "model_id", None) or (source[len(_MODEL) :] if source.startswith(_MODEL + "m-") else None)
         run = self._ids.runs.get(version.run_id or "")
@@ -180,14 +179,14 @@ class Registry:
         if id and self._models.ensure(id):
             return {**made_by, **self._files_of_model(id)}
         if run:
-            # Registered as it is found among the files of its run, by one of two addresses.
+            # The version points into its run's artifacts, by a runs:/ URI or by the artifact URI.
             made_at = self._source.run(version.run_id)
             for before in (f"runs:/{version.run_id}", made_at.info.artifact_uri if made_at else None):
                 if before and f"{source}/".startswith(before.rstrip("/") + "/"):
                     if run.lacks_files:
                         raise Incomplete("some files of its run have not been imported yet")
                     return {**made_by, "source": run.files + source[len(before.rstrip("/")) :]}
-        # Its run is gone, or it never had one: the files become a logged model of their own.
+        # The version has no run, so import its files as a separate logged model.
         if origin not in self._ids.models:
             self._models.create(origin, "0", version.name, run.id if run else None, None)
         if not self._ids.models[origin].complete:
@@ -199,6 +198,6 @@ class Registry:
     def _files_of_model(self, origin: str) -> dict[str, Any]:
         model = self._ids.models[origin]
         if not model.complete:
-            # A version never changes its files, so it would lack them for good.
+            # A version's files are immutable, so missing ones could never be added.
             raise Incomplete("some of its files have not been imported yet")
         return {"source": _MODEL + model.id, "model_id": model.id}

@@ -1,4 +1,4 @@
-"""Copies runs: what they have logged, what they have used and made, and their files."""
+"""Copies runs with their metrics, parameters, tags, inputs, outputs and files."""
 
 from __future__ import annotations
 
@@ -19,23 +19,23 @@ if TYPE_CHECKING:
 
 NAME = "mlflow.runName"
 ENDED = ("FINISHED", "FAILED", "KILLED")
-# Values that are sent once more when a run goes on. The platform drops those that it has; the last call before a cut may
-# have stored them without noting them with the logged models that they are about.
+# Points that are sent again when an import resumes. The last request before the interruption may have stored them
+# without linking them to their logged models. The platform ignores duplicates.
 _RESENT_POINTS = 1000
 
 
 def end_of(run: Any) -> str:
-    """What [`WHOLE`] says of a run that is there as it is at the source now."""
+    """Returns the value of the `COMPLETE` tag for an up-to-date copy of this run."""
     return str(run.info.end_time or 0) if run.info.status in ENDED else UNFINISHED
 
 
 def name_of(run: Any) -> str:
-    """A name for messages."""
+    """Describes a run for messages."""
     return f"run {run.info.run_name or ''} ({run.info.run_id})".replace("  ", " ")
 
 
 def distinct(points: Iterator[Any]) -> Iterator[Any]:
-    """Without repetitions that are side by side, as folders of MLflow have them: the platform keeps one of each."""
+    """Drops adjacent duplicate points. MLflow's file store has them, but the platform stores each only once."""
     position: Optional[tuple[int, int]] = None
     seen: set[str] = set()
     for point in points:
@@ -48,7 +48,7 @@ def distinct(points: Iterator[Any]) -> Iterator[Any]:
 
 
 class Runs:
-    """Runs of the experiments that are imported."""
+    """Imports the runs of the selected experiments."""
 
     def __init__(
         self,
@@ -64,16 +64,16 @@ class Runs:
         self._progress = progress
         self._ids = ids
         self._files = files
-        # The platform's ids by those of the source.
+        # Maps source experiment ids to platform ids.
         self._experiments = experiments
         # Metrics of logged models, by the run that has logged them.
         self.model_metrics: dict[str, list[tuple[str, Any]]] = {}
         self.ensure_model: Callable[[str], Optional[str]] = lambda id: None
-        # Runs that are named and not imported, and those whose parents are being looked for.
+        # Runs that are referenced but not imported, and runs whose parents are being resolved.
         self._unresolved: set[str] = set()
 
     def ensure(self, id: str, run: Any = None) -> Optional[str]:
-        """The platform's id of a run, which is begun there unless it was. None: it is not among those imported."""
+        """Creates the run if needed and returns its platform id. Returns None if it is not being imported."""
         with self._ids.lock:
             return self._ensure(id, run)
 
@@ -112,7 +112,7 @@ class Runs:
         return self._ids.runs[id].id
 
     def copy(self, run: Any) -> None:
-        """Brings a run as it is now. One that is there already is passed over."""
+        """Imports a run, unless its copy is up to date."""
         try:
             self._copy(run)
         except Rejected as error:
@@ -135,13 +135,13 @@ class Runs:
         assert new is not None, "runs are read from experiments that are imported"
         known = self._ids.runs[id]
         batch = Batch(self._platform, self._progress, new, label)
-        # First, because tags may name the models that this places.
+        # Inputs come first, because tags may refer to the models that this creates.
         self._copy_inputs(run, new)
         batch.pairs(PARAMS, run.data.params)
         batch.pairs(TAGS, {key: value for key, value in self._ids.tags(run.data.tags).items() if key != NAME})
         self._copy_metrics(run, batch, known)
         batch.flush()
-        # Files of a run that had not ended then may have changed and kept their size.
+        # If the run was active during the last import, its files may have changed without changing size.
         skip_existing = not known.is_new and known.complete is None
         known.lacks_files = not self._files.copy(label, run.info.artifact_uri, known.files, skip_existing)
         is_complete = batch.is_complete and not known.lacks_files
@@ -173,13 +173,13 @@ class Runs:
                         batch.point(point, model_and_data)
 
     def _stored(self, run: str, key: str) -> int:
-        """How many values of a metric an earlier import has brought: the platform keeps them in the order sent."""
+        """Counts the points that an earlier import stored. The platform keeps them in the order sent."""
         return sum(
             1 for _ in self._platform.pages("GET", "metrics/get-history", {"run_id": run, "metric_key": key}, "metrics")
         )
 
     def _copy_inputs(self, run: Any, new: str) -> None:
-        """Data sets and logged models that the run has used, and models that it has made."""
+        """Copies the run's input data sets, input models and output models."""
         inputs, outputs = getattr(run, "inputs", None), getattr(run, "outputs", None)
         datasets = [
             {

@@ -29,7 +29,7 @@ def _sqlite_file(uri: str) -> str:
 
 
 def check(source: str) -> str:
-    """The source as MLflow takes it. Stores that are not there are refused: MLflow would create them."""
+    """Returns the tracking URI. Rejects a store that does not exist, because MLflow would create it."""
     if source.startswith("sqlite:"):
         if not os.path.isfile(_sqlite_file(source)):
             raise PlatformError(f"{source!r} does not exist; {ALLOWED}. Is it relative to another folder?")
@@ -53,18 +53,18 @@ def check(source: str) -> str:
 
 
 def _hide_platform_token(platform_token: Optional[str]) -> None:
-    """Who uses the platform with MLflow has its token in MLflow's variable, from where the source would get it."""
+    """Unsets MLflow's token variable if it holds the platform's token, which must not reach the source."""
     if platform_token and os.environ.get(_TOKEN) == platform_token:
         del os.environ[_TOKEN]
 
 
 class Source:
-    """What is to be imported."""
+    """Read-only access to the MLflow store that is being imported."""
 
     def __init__(self, source: str, platform_token: Optional[str] = None) -> None:
         uri = check(source)
         _hide_platform_token(platform_token)
-        # Newer versions of MLflow only open folders when they are told to.
+        # Newer versions of MLflow open file stores only with this setting.
         os.environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")
         os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
         try:
@@ -78,13 +78,13 @@ class Source:
         store = _sqlite_file(uri) if uri.startswith("sqlite:") else uri
         self._locations = Locations(None if "://" in store else store)
         self.Failure: type[Exception] = mlflow.exceptions.MlflowException
-        # Addresses such as mlflow-artifacts:/1 are those of the server that is set.
+        # URIs such as mlflow-artifacts:/1 are resolved against the global tracking URI.
         mlflow.set_tracking_uri(uri)
         mlflow.set_registry_uri(uri)
         self._client = self._open(lambda: mlflow.MlflowClient(tracking_uri=uri, registry_uri=uri))
 
     def _open(self, connect: Callable[[], Any]) -> Any:
-        """Asks once, before patience is of use: MLflow tries for minutes to reach a server that nobody has started."""
+        """Tests the connection without retries. By default, MLflow retries an unreachable server for minutes."""
         before = os.environ.get(_RETRIES)
         os.environ[_RETRIES] = "0"
         try:
@@ -115,17 +115,17 @@ class Source:
                 return
 
     def experiments(self) -> list[Any]:
-        """All that are not deleted."""
+        """Returns the experiments that are not deleted."""
         return list(self._pages(self._client.search_experiments, order_by=["creation_time ASC"]))
 
     def runs(self, experiment: str) -> Iterator[Any]:
-        """Runs of an experiment, oldest first: those that are begun meanwhile do not move the pages."""
+        """Yields an experiment's runs oldest first, so that new runs do not shift the pages."""
         search = self._client.search_runs
         order = ["attributes.start_time ASC"]
         return self._pages(search, experiment_ids=[experiment], max_results=_RUNS_PER_PAGE, order_by=order)
 
     def run(self, id: str) -> Optional[Any]:
-        """A run that is not deleted."""
+        """Returns the run, or None if it is missing or deleted."""
         try:
             run = self._client.get_run(id)
         except self.Failure:
@@ -133,10 +133,10 @@ class Source:
         return run if run.info.lifecycle_stage == "active" else None
 
     def history(self, run: str, key: str) -> Iterator[Any]:
-        """Every value of a metric, in an order that is the same each time."""
+        """Yields every point of a metric in a stable order."""
         store = getattr(getattr(self._client, "_tracking_client", None), "store", None)
         if store is None or self.given.startswith("file:") or "://" not in self.given:
-            # Folders have no pages.
+            # File stores do not paginate.
             yield from self._client.get_metric_history(run, key)
             return
         token = None
@@ -160,7 +160,7 @@ class Source:
                 raise
 
     def model(self, id: str) -> Optional[Any]:
-        """A logged model."""
+        """Returns the logged model, or None if it does not exist."""
         try:
             return self._client.get_logged_model(id)
         except self.Failure:
@@ -177,11 +177,11 @@ class Source:
         return sorted(found, key=lambda version: int(version.version))
 
     def address(self, name: str, version: str) -> str:
-        """Where the files of a version are."""
+        """Returns the download URI of a model version."""
         return str(self._client.get_model_version_download_uri(name, version))
 
     def folder(self, uri: str) -> Any:
-        """Reads files below an address, wherever MLflow keeps them."""
+        """Returns MLflow's artifact repository for a URI."""
         from mlflow.store.artifact import artifact_repository_registry as kinds  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
         if uri.startswith("runs:/"):

@@ -1,7 +1,7 @@
-"""Writes to the platform by its MLflow API, and waits while it does not answer.
+"""Writes to the platform through its MLflow API, and retries while it is unreachable.
 
-A call that creates something cannot simply be repeated when its answer is lost: the thing may be there. So whoever
-creates says how to find it.
+Create requests are not idempotent: the entity may exist although the response was lost. Callers therefore pass a
+function that looks it up before a retry.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
 API = "/api/2.0/mlflow/"
 FILES = "/api/2.0/mlflow-artifacts/artifacts/"
-# Where the platform keeps files itself.
+# URI prefix of the artifacts that the platform stores.
 OWN_FILES = "mlflow-artifacts:/"
-# A coordinator that is replaced or restarted answers again long before.
+# Much longer than a coordinator restart or failover takes.
 TIMEOUT_SECONDS = 180.0
-# The answer to a large file comes after it has been written to disk.
+# The server responds to an upload only after writing the file to disk.
 _RESPONSE_TIMEOUT_SECONDS = 300.0
 _RUNS_PER_PAGE = 500
 _MODELS_PER_PAGE = 500
@@ -38,12 +38,12 @@ _VERSIONS_PER_PAGE = 10_000
 
 
 def tags_of(entity: dict[str, Any]) -> dict[str, str]:
-    """Tags of an answer."""
+    """Returns the tags of an API entity as a dictionary."""
     return {tag["key"]: tag.get("value", "") for tag in entity.get("tags", [])}
 
 
 class Platform:
-    """The server that gets everything."""
+    """The destination of the import."""
 
     def __init__(self, server: Server, progress: Progress) -> None:
         self.url = server.url
@@ -51,7 +51,7 @@ class Platform:
         self._progress = progress
         self._has_responded = False
         self._is_waiting = False
-        # A connection is for one thread.
+        # Each thread has its own connection.
         self._thread_local = threading.local()
         self._clients: list[Client] = []
 
@@ -94,7 +94,7 @@ class Platform:
                 raise
 
     def request(self, method: str, path: str, fields: Optional[dict[str, Any]] = None) -> dict[str, Any]:
-        """An answer to a request that may be repeated; raises Refused."""
+        """Sends an idempotent request with retries. May raise Rejected."""
         if method == "GET":
             path, body = f"{path}?{urlencode(fields or {}, doseq=True)}", None
         else:
@@ -102,7 +102,7 @@ class Platform:
         return self._with_retries(lambda: self._client.expect(method, API + path, body))
 
     def create(self, path: str, fields: dict[str, Any], find: Callable[[], Optional[dict[str, Any]]]) -> dict[str, Any]:
-        """An answer to a request that must not be repeated: `find` looks for what a lost answer was about."""
+        """Sends a create request. Before each retry, `find` checks whether it has already succeeded."""
         body = json.dumps(fields, allow_nan=False).encode()
         is_first = True
 
@@ -115,7 +115,7 @@ class Platform:
         return self._with_retries(once)
 
     def pages(self, method: str, path: str, fields: dict[str, Any], field: str) -> Iterator[dict[str, Any]]:
-        """Everything that a search finds."""
+        """Yields the results from all pages of a search."""
         token = None
         while True:
             result_for = self.request(method, path, {**fields, **({"page_token": token} if token else {})})
@@ -139,7 +139,7 @@ class Platform:
         return self.pages("GET", "model-versions/search", {"max_results": _VERSIONS_PER_PAGE}, "model_versions")
 
     def load_existing(self, experiment: str, ids: Ids) -> None:
-        """Finds out what earlier imports have brought into an experiment."""
+        """Adds the runs and models that earlier imports created in this experiment to `ids`."""
         for run in self.runs(experiment):
             tags = tags_of(run.get("data", {}))
             if ORIGIN in tags:
@@ -170,7 +170,7 @@ class Platform:
         return found
 
     def send(self, uri: str, path: str, file: BinaryIO, length: int) -> None:
-        """Keeps a file below an artifact URI; raises Refused."""
+        """Uploads a file under an artifact URI. May raise Rejected."""
         url = FILES + quote(uri[len(OWN_FILES) :] + "/" + path, safe="/")
 
         def put() -> dict[str, Any]:
@@ -180,6 +180,5 @@ class Platform:
         self._with_retries(put)
 
     def close(self) -> None:
-        """Ends all connections."""
         for client in self._clients:
             client.close()

@@ -1,8 +1,8 @@
-"""What code a model needs to be loaded again: which packages, and which files of the project itself.
+"""Finds the packages and project files that are needed to load a model.
 
-A saved object names the classes that it is made of and holds none of them. So its objects are looked
-through, and the project's own files that define them are followed to what they import. Of the script
-itself only that counts which the model's classes use: it also imports what training alone needs.
+A pickle names its classes but does not contain them. This module walks the model's objects, and follows the imports of
+the project files that define them. From the main script it takes only the definitions that the model uses, because the
+script also imports training-only packages.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ if TYPE_CHECKING:
     from types import ModuleType
     from typing import Any, Optional
 
-# What serves a model brings itself.
+# The SDK's package name. It is never bundled, because the server provides it.
 OWN = __name__.partition(".")[0]
 
 
 class Code:
-    """Collected by `code_of`."""
+    """The packages and project files that a model depends on."""
 
     def __init__(self) -> None:
         # Top-level names of installed packages.
         self.packages: set[str] = set()
         # Modules of the project, `__main__` among them, by name.
         self.files: dict[str, str] = {}
-        # What of the script is needed: it also holds what only trains.
+        # The globals of the main script that the model needs.
         self.script_names: set[str] = set()
         self._installed_from_folders: Optional[set[str]] = None
 
     def add(self, value: object) -> None:
-        """Takes a class, a function or an object of the model's."""
+        """Adds the dependencies of a class, function or object."""
         kind = value if hasattr(value, "__qualname__") else type(value)
         name = getattr(kind, "__module__", None) or "builtins"
         if name == "__main__":
@@ -61,14 +61,16 @@ class Code:
             return
         self.files[name] = path
         if "." in name:
-            # Python runs the packages that a module lies in before it.
+            # Importing a module also runs its parent packages.
             self._add_module(name.rpartition(".")[0])
         for imported in _imports(_parsed(path), module):
             self._add_module(imported)
 
     def _folders(self) -> set[str]:
-        """The project's own packages that were installed by `pip install .`: no index has them, and one that
-        has another of the same name would be a danger."""
+        """Returns the packages installed by `pip install .`.
+
+        They must be bundled: an index may have an unrelated package of the same name.
+        """
         if self._installed_from_folders is None:
             self._installed_from_folders = set(requirements.modules_from_folders())
         return self._installed_from_folders
@@ -88,7 +90,7 @@ class Code:
                 self._add_module(imported)
 
     def copy_to(self, folder: str) -> list[dict[str, Any]]:
-        """Copies the project's files into the model's folder; returns what the manifest says of them."""
+        """Copies the project files into the model's folder, and returns the manifest's `sources`."""
         sources: list[dict[str, Any]] = []
         for name, path in self.files.items():
             is_package = os.path.basename(path) == "__init__.py"
@@ -109,23 +111,23 @@ class Code:
 
 
 def code_of(model: Any, traverse: bool) -> Code:
-    """What the class of a model needs, and with `looks_inside` all that the model is made of."""
+    """Collects the dependencies of the model's class and, with `traverse`, of every object inside it."""
     code = Code()
     for kind in type(model).__mro__:
         code.add(kind)
     if hasattr(model, "_flatten_layers"):
-        # Keras writes down how its layers are called, and whoever loads them looks for their classes there.
+        # Keras saves only the class names of layers, so loading needs their source.
         for layer in model._flatten_layers():
             code.add(type(layer))
             for value in list(vars(layer).values()):
                 if hasattr(value, "__code__") and value.__name__ != "<lambda>":
-                    # An activation and the like.
+                    # For example a custom activation function.
                     code.add(value)
     if traverse:
         try:
             _ObjectWalker(code).dump(model)
         except Exception:
-            # What cannot be looked through cannot be pickled either; whoever saves it says so.
+            # The model cannot be pickled. Saving it reports the error.
             pass
     return code
 
@@ -136,10 +138,10 @@ class _NullWriter:
 
 
 class _ObjectWalker(pickle.Pickler):
-    """Sees all that pickling a model comes by, and writes nothing."""
+    """Visits every object that pickling would, and discards the output."""
 
     def __init__(self, code: Code) -> None:
-        # Numbers in large arrays stay where they are.
+        # Out-of-band buffers avoid copying large arrays.
         super().__init__(_NullWriter(), protocol=5, buffer_callback=lambda buffer: None)
         self._code = code
 
@@ -150,7 +152,7 @@ class _ObjectWalker(pickle.Pickler):
         self._code.add(value)
         is_tensor = hasattr(value, "detach") and hasattr(value, "storage")
         if isinstance(value, type) or hasattr(value, "__code__") or is_tensor:
-            # Anything in its place: nobody reads it.
+            # Return a placeholder to stop the traversal. The output is never read.
             return int, ()
         return NotImplemented
 
@@ -174,7 +176,7 @@ def _parsed(path: str) -> ast.Module:
 
 
 def _cells(main: ModuleType) -> str:
-    """The cells of a notebook that have run, without those that are no Python."""
+    """Returns the source of a notebook's executed cells, without magics and invalid Python."""
     retained = []
     for cell in getattr(main, "In", None) or []:
         lines = [line for line in str(cell).splitlines() if not line.lstrip().startswith(("%", "!", "?"))]
@@ -187,7 +189,7 @@ def _cells(main: ModuleType) -> str:
 
 
 def _imports(tree: ast.AST, module: ModuleType) -> Iterator[str]:
-    """Modules that a part of a file imports, wherever in it."""
+    """Yields the modules imported anywhere in `tree`."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
@@ -201,7 +203,7 @@ def _imports(tree: ast.AST, module: ModuleType) -> Iterator[str]:
 
 
 def needed(tree: ast.Module, name: str, names: set[str]) -> Iterator[ast.stmt]:
-    """Statements of a script by which a name of it is defined, and all names that those use; adds to `names`."""
+    """Yields the statements that define `name` and its transitive dependencies. Adds their names to `names`."""
     statements: dict[str, list[ast.stmt]] = {}
     for statement in tree.body:
         for item in bound(statement):
@@ -233,7 +235,7 @@ def bound(statement: ast.stmt) -> Iterator[str]:
 
 
 def used(statement: ast.stmt) -> list[str]:
-    """Global names that a statement uses, those of its functions too."""
+    """Returns the globals that a statement uses, including in nested functions."""
     tables = [symtable.symtable(ast.unparse(statement), "script", "exec")]
     names = []
     for table in tables:

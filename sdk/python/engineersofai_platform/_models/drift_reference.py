@@ -1,8 +1,7 @@
-"""What a model was trained on, in few numbers: how the values of each column are spread.
+"""Summarizes the distribution of each training column, as the reference for drift monitoring.
 
-It is kept beside the model, so that a replica can tell when what it is asked is no longer like it. No
-row is kept: only where the values of a column lie, values that many rows share, and a small sample of
-the numbers of each column by itself.
+The summary is stored with the model. It contains no complete rows: only bin edges, frequent values, and a small sample
+of each numeric column.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 FILE = "reference.json"
-# Fewer would make every later day look different.
+# A smaller reference would cause false drift alerts.
 MIN_ROWS = 100
-# Rows that are looked at: a share is then known to half a percent.
+# Sample size, enough to estimate a proportion to within 0.5 %.
 MAX_ROWS = 10_000
 MAX_COLUMNS = 200
-# Numbers of a column that are kept for tests that want values and not shares.
+# Values stored per numeric column, for statistical tests that need samples instead of bins.
 SAMPLE_VALUES = 1000
-# As many as numbers have bins. More would need more rows each minute to tell a change from chance.
+# Equal to the number of numeric bins. More would need more requests per minute to distinguish drift from noise.
 MAX_CATEGORIES = 10
 CATEGORY_CHARACTERS = 100
 # Categories that are not listed are counted in this many hash buckets.
@@ -42,7 +41,7 @@ ALLOWED = f"a DataFrame, an array of one or two dimensions or a list of rows, wi
 
 
 def profile(reference: Any, predictions: Any = None, *, example: Any = None) -> dict[str, Any]:
-    """Columns of the inputs, in the order in which the model takes them, and of the answers."""
+    """Summarizes the input columns, in the model's order, and the predictions."""
     try:
         described: dict[str, Any] = {
             "rows": _length(reference, "reference"),
@@ -55,7 +54,7 @@ def profile(reference: Any, predictions: Any = None, *, example: Any = None) -> 
             )
     except PlatformError:
         raise
-    except Exception as error:  # whatever an exotic array raises when it is read
+    except Exception as error:  # an unusual array type may raise anything
         raise PlatformError(
             f"the reference cannot be read ({type(error).__name__}: {error}); expected {ALLOWED}"
         ) from error
@@ -69,14 +68,14 @@ def profile(reference: Any, predictions: Any = None, *, example: Any = None) -> 
 
 
 def predictions_of(model: Any, reference: Any, example: Any) -> Any:
-    """What the model answers to some rows of its reference; None where it cannot be asked like that."""
+    """Predicts on a sample of the reference. Returns None if the model cannot be called that way."""
     predict = getattr(model, "predict", None)
     if not callable(predict):
         return None
     try:
         rows = _select_rows(reference, _sample_indices(_length(reference, "reference"), SAMPLE_VALUES))
         predictions = plain(predict(rows[list(example.columns)] if _is_table(rows) and _is_table(example) else rows))
-    except Exception:  # some models want other inputs in predict; the columns alone are worth watching
+    except Exception:  # `predict` may need other inputs; the input columns are still monitored
         return None
     return predictions if isinstance(predictions, list) and len(predictions) >= MIN_ROWS else None
 
@@ -100,7 +99,7 @@ def _length(value: Any, what: str) -> int:
 
 
 def _sample_indices(count: int, limit: int = MAX_ROWS) -> list[int]:
-    """Places of the rows that are looked at: the same each time, from all over."""
+    """Returns the indices of a deterministic random sample."""
     return list(range(count)) if count <= limit else sorted(random.Random(0).sample(range(count), limit))
 
 
@@ -111,7 +110,7 @@ def _select_rows(value: Any, indices: list[int]) -> Any:
 
 
 def _names(value: Any, what: str) -> list[str]:
-    """Names of the columns; an array's are their places, and what has no columns is one without a name."""
+    """Returns the column names. Arrays use their indices, and one-dimensional data has the empty name."""
     if _is_table(value):
         names = [str(name) for name in value.columns]
         twice = [name for name, times in Counter(names).items() if times > 1]
@@ -128,7 +127,7 @@ def _names(value: Any, what: str) -> list[str]:
 
 
 def _input_names(reference: Any, example: Any) -> list[str]:
-    """The columns that the model takes, in its order: a training table often has more."""
+    """Returns the model's input columns in order. The training table often has additional ones."""
     given = _names(reference, "reference")
     if example is None:
         return given
@@ -160,7 +159,7 @@ def _described(value: Any, names: list[str], what: str) -> list[dict[str, Any]]:
         return [column(name, [_cell(cell) for cell in item.to_list()]) for name, item in zip(names, columns)]
     if len(getattr(taken, "shape", ())) == 2:
         taken = taken[:, :MAX_COLUMNS]
-    # Sparse matrices list nothing by themselves.
+    # Sparse matrices have no `tolist`.
     rows = plain(taken.toarray() if hasattr(taken, "toarray") else taken)
     return [column(name, [value_of(row, name, index) for row in rows]) for index, name in enumerate(names)]
 
@@ -170,7 +169,7 @@ def _cell(value: Any) -> Any:
 
 
 def value_of(row: Any, name: str, index: int) -> Any:
-    """What a row has in a column, however the row is written; None: nothing."""
+    """Returns a column's value from a dict, list or scalar row, or None if it is absent."""
     if isinstance(row, dict):
         return row.get(name)
     if isinstance(row, list):
@@ -179,17 +178,17 @@ def value_of(row: Any, name: str, index: int) -> Any:
 
 
 def is_monitored(described: dict[str, Any]) -> bool:
-    """Whether a column can be seen to move: names and free text differ in each row, as they always did."""
+    """Whether drift can be detected in this column. It cannot for unique values such as names and free text."""
     return (
         described["kind"] == "number" or bool(described["values"]) or "tail" in described or described["shares"][-1] > 0
     )
 
 
 def column(name: str, values: list[Any]) -> dict[str, Any]:
-    """How the values are spread over bins. The share of the last bin is that of missing values.
+    """Builds the histogram of a column. The last bin counts missing values.
 
-    A number's bin ends with its edge, the one before the last has no end. Of categories, the last but
-    one bin holds all that are not listed.
+    Numeric bins include their upper edge, and the second-to-last is unbounded. For categories, the second-to-last bin
+    counts all unlisted values.
     """
     present = [value for value in values if value is not None]
     described: dict[str, Any] = {"name": name, "count": len(values)}
@@ -200,7 +199,7 @@ def column(name: str, values: list[Any]) -> dict[str, Any]:
     else:
         frequencies = Counter(category_of(value) or "" for value in present)
         common = frequencies.most_common(MAX_CATEGORIES)
-        # What few rows share says who somebody is, and not how people are.
+        # Rare values are not stored, because they could identify a person.
         retained = [text for text, times in common if times > 1 and times * 100 >= len(values)]
         described.update(kind="category", values=retained)
         tail = _tail({text: times for text, times in frequencies.items() if text not in retained})
@@ -242,7 +241,7 @@ def tail_counts(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
 
 
 def _edges(numbers: list[float]) -> list[float]:
-    """The deciles. A value that several of them share, such as 0, has a bin of its own."""
+    """Returns the deciles as bin edges. A value that spans several deciles, such as 0, gets its own bin."""
     if not numbers:
         return []
     # No edge may separate values that differ only by rounding.
@@ -261,7 +260,7 @@ def rounding_error(numbers: list[float]) -> float:
 
 
 def number_of(value: Any) -> Optional[float]:
-    """A number that can be compared; None for all else."""
+    """Returns a finite number as a float, and None for any other value."""
     if type(value) not in (int, float):
         return None
     try:
@@ -275,12 +274,12 @@ def category_of(value: Any) -> Optional[str]:
     """A category's name, of bounded length."""
     if value is None or isinstance(value, str):
         return value if value is None else value[:CATEGORY_CHARACTERS]
-    # A list may be as long as a request.
+    # Use only the type name of a container, which may be as large as the request.
     return str(value)[:CATEGORY_CHARACTERS] if isinstance(value, (bool, int, float)) else type(value).__name__
 
 
 def counted(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
-    """How many of the values lie in each bin of a column."""
+    """Counts the values in each bin of a column."""
     if described["kind"] == "number":
         edges = described["edges"]
         counts = [0] * (len(edges) + 2)
@@ -297,7 +296,7 @@ def counted(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
 
 
 def bins(described: dict[str, Any]) -> list[str]:
-    """The bins of a column in words."""
+    """Returns a readable label for each bin."""
     if described["kind"] == "category":
         return [*(repr(text) for text in described["values"]), "other values", "missing values"]
     edges = [-math.inf, *described["edges"], math.inf]

@@ -1,4 +1,4 @@
-"""The frameworks whose models can be saved, how each is recognised, and how each is written."""
+"""Detects a model's framework, and saves the model in that framework's format."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from .bundling import Code
 
 MARK = "__engineersofai_platform_model__"
-# Packages whose objects other versions read too.
+# Packages whose serialized objects can be read by other versions.
 _STABLE = {"numpy", "scipy", "pandas", "joblib", "torch", "transformers", "tokenizers", "safetensors", "cloudpickle"}
 
 
@@ -35,9 +35,9 @@ class Framework:
     ) -> None:
         self.name = name
         self.modules = modules
-        # The first is the framework itself.
+        # Modules needed for loading. The first is the framework itself.
         self.needs = needs
-        # What is saved names the classes of all that is inside, rather than only holding numbers.
+        # Whether the format refers to Python classes, as pickle does, instead of holding only numbers.
         self.names_classes = names_classes
         self._save = save
 
@@ -63,7 +63,7 @@ class Framework:
 
 
 def class_name(model: Any) -> str:
-    """Module and class."""
+    """Returns the qualified class name, or "file" for a path."""
     if isinstance(model, (str, os.PathLike)):
         return "file"
     kind = type(model)
@@ -71,7 +71,7 @@ def class_name(model: Any) -> str:
 
 
 def modules_of(model: Any) -> list[str]:
-    """Top-level modules that the classes of the model come from, nearest first."""
+    """Returns the top-level modules of the model's class and its bases, in method resolution order."""
     found: list[str] = []
     for kind in type(model).__mro__:
         top = (getattr(kind, "__module__", "") or "").split(".")[0]
@@ -81,7 +81,7 @@ def modules_of(model: Any) -> list[str]:
 
 
 def choose(model: Any, requested: Optional[str]) -> Framework:
-    """The framework asked for, or the one that the classes of the model belong to."""
+    """Returns the requested framework, or detects it from the model's class."""
     names = ", ".join(framework.name for framework in FRAMEWORKS)
     if requested is not None:
         for framework in FRAMEWORKS:
@@ -107,10 +107,10 @@ def choose(model: Any, requested: Optional[str]) -> Framework:
 def requirements_of(
     chosen: Framework, code: Code, needs: Iterable[str], takes_table: bool
 ) -> tuple[dict[str, str], list[str]]:
-    """Versions of what the model needs, and the same as lines of a requirements file."""
+    """Returns the versions of the model's dependencies, and the matching requirement lines."""
     wanted = {*chosen.needs, *needs, *(code.packages if chosen.names_classes else ())}
     if takes_table:
-        # What is sent is given to the model as the table that it knows.
+        # The server converts requests to a DataFrame.
         wanted.add("pandas")
     stable = _STABLE if chosen.names_classes else wanted
     return requirements.versions_and_lines(wanted, stable, chosen.needs[0] if chosen.needs else "")
@@ -121,7 +121,7 @@ def _copy(source: str, folder: str) -> dict[str, Any]:
         shutil.copytree(source, folder, dirs_exist_ok=True)
     elif os.path.isfile(source):
         shutil.copy(source, folder)
-        # Large ONNX models keep their weights beside them, as model.onnx.data or model.onnx_data.
+        # Large ONNX models store their weights in a sibling file, model.onnx.data or model.onnx_data.
         parent, name = os.path.dirname(os.path.abspath(source)), os.path.basename(source)
         for other in os.listdir(parent) if name.endswith(".onnx") else []:
             if other.startswith(name) and other != name and os.path.isfile(os.path.join(parent, other)):
@@ -162,7 +162,7 @@ def _save_sklearn(model: Any, folder: str) -> dict[str, Any]:
     except OSError:
         raise
     except Exception:
-        # Not installed, or an object inside that skops does not know.
+        # skops is not installed, or does not support an object in the model.
         _remove(folder, "model.skops")
     import joblib  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -171,7 +171,7 @@ def _save_sklearn(model: Any, folder: str) -> dict[str, Any]:
     except OSError:
         raise
     except Exception:
-        # A function without a name is only kept by value.
+        # Lambdas can only be pickled by value.
         _remove(folder, "model.joblib")
         return {**_save_pickle(model, folder), **_classes(model)}
     return {
@@ -193,7 +193,7 @@ def _save_xgboost(model: Any, folder: str) -> dict[str, Any]:
         model.save_model(os.path.join(folder, path))
     fields: dict[str, Any] = {"format": path.split(".")[1], "path": path, "loads_code": False}
     if hasattr(model, "get_params"):
-        # The class of the package itself: the file does not say it, and one of the project's own may add to it.
+        # Record the XGBoost base class: the file does not name it, and the model may be a user's subclass.
         kinds = [kind.__name__ for kind in type(model).__mro__ if kind.__module__.partition(".")[0] == "xgboost"]
         fields.update(loads_as=kinds[0], needs=["sklearn"])
         missing = model.get_params().get("missing")
@@ -205,8 +205,8 @@ def _save_xgboost(model: Any, folder: str) -> dict[str, Any]:
 def _save_lightgbm(model: Any, folder: str) -> dict[str, Any]:
     booster = getattr(model, "booster_", model)
     booster.save_model(os.path.join(folder, "model.txt"))
-    # The file numbers its classes, and only the manifest names them. With an objective of somebody's own the model
-    # answers scores, and no classes.
+    # The file has only class indices, so the manifest stores the labels. A model with a custom objective returns raw
+    # scores instead of classes.
     classes = {} if callable(getattr(model, "objective", None)) else _classes(model, 100_000)
     return {"format": "text", "path": "model.txt", "loads_code": False, **classes}
 
@@ -214,7 +214,7 @@ def _save_lightgbm(model: Any, folder: str) -> dict[str, Any]:
 def _save_torch(model: Any, folder: str) -> dict[str, Any]:
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    # Wrappers of distributed training and of torch.compile hold the module that matters.
+    # Unwrap DataParallel, DistributedDataParallel and torch.compile.
     for _ in range(4):
         inner = getattr(model, "_orig_mod", None)
         if inner is None and type(model).__name__ in ("DataParallel", "DistributedDataParallel"):
@@ -248,12 +248,12 @@ def _save_torch(model: Any, folder: str) -> dict[str, Any]:
         fields.update(format="state_dict", path="state_dict.pt", loads_code=False)
     try:
         torch.save(model, os.path.join(folder, "module.pt"))
-        # It is what serves: weights alone say nothing of the computation.
+        # The server loads this file, because the weights do not describe the architecture.
         fields.update(module="module.pt", loads_code=True)
     except OSError:
         raise
     except Exception as error:
-        # The weights are what matters; a lambda inside the module keeps it from being pickled.
+        # Pickling fails if the module contains a lambda, for example. The weights are still worth registering.
         _remove(folder, "module.pt")
         fields["module"] = None
         fields["module_error"] = f"{type(error).__name__}: {error}"
@@ -264,7 +264,7 @@ def _save_tensorflow(model: Any, folder: str) -> dict[str, Any]:
     if hasattr(model, "save"):
         try:
             model.save(os.path.join(folder, "model.keras"))
-            # What computes is a package of its own, and chosen when Keras is loaded.
+            # The backend is a separate package, which must be selected before Keras is imported.
             keras = sys.modules.get("keras")
             backend = str(keras.backend.backend()) if keras is not None else "tensorflow"
             fields = {"path": "model.keras", "loads_code": False, "backend": backend}
@@ -295,7 +295,7 @@ def _save_onnx(model: Any, folder: str) -> dict[str, Any]:
         try:
             content = model.SerializeToString()
         except Exception:
-            # Protocol buffers end at 2 GiB.
+            # Protocol buffers are limited to 2 GiB.
             content = None
     if content is not None:
         with open(path, "wb") as file:
@@ -310,7 +310,7 @@ def _save_onnx(model: Any, folder: str) -> dict[str, Any]:
 def _save_pickle(model: Any, folder: str) -> dict[str, Any]:
     path = os.path.join(folder, "model.pkl")
     try:
-        # Classes of the script itself are only found again when pickled by value.
+        # cloudpickle serializes the script's own classes by value, so that other processes can load them.
         import cloudpickle as pickler  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
         form = "cloudpickle"
@@ -331,10 +331,10 @@ def _remove(folder: str, name: str) -> None:
         os.unlink(path)
 
 
-# The libraries named here have no format of their own that keeps all of a model.
+# These libraries have no native format that preserves the complete model.
 PICKLE = Framework("pickle", ("catboost", "statsmodels"), (), _save_pickle, names_classes=True)
 
-# In the order asked: classes of the first ones often also inherit from the later ones.
+# In detection order: classes of earlier frameworks often also inherit from later ones.
 FRAMEWORKS = (
     Framework(
         "transformers",

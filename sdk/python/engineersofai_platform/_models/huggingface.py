@@ -1,4 +1,4 @@
-"""Saves models of Transformers and of the libraries around it, with all that their answers depend on."""
+"""Saves Hugging Face models with the preprocessors and options that their predictions depend on."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# What a model is for, by the end of its class's name: with its tokenizer it then answers text as a pipeline does.
+# Pipeline task by class name suffix. With a task and a tokenizer, a model is served as a pipeline.
 _TASKS = {
     "ForTokenClassification": "token-classification",
     "ForQuestionAnswering": "question-answering",
@@ -23,7 +23,7 @@ _TASKS = {
     "ForDepthEstimation": "depth-estimation",
     "ForSemanticSegmentation": "image-segmentation",
 }
-# The same of a model that hears.
+# Pipeline task by class name suffix, for audio models.
 _AUDIO_TASKS = {
     "ForCTC": "automatic-speech-recognition",
     "ForConditionalGeneration": "automatic-speech-recognition",
@@ -37,8 +37,10 @@ def _module(model: Any) -> str:
 
 
 def unwrapped(model: Any, tokenizer: Any) -> tuple[Any, Any]:
-    """The model that a `Trainer` holds, and what prepares its input: where nobody gave it, that which the model was
-    fine-tuned with, if it is on this machine."""
+    """Returns the model, unwrapped from its `Trainer`, and its preprocessor.
+
+    The preprocessor defaults to that of the base model, if it is available locally.
+    """
     if _module(model) == "transformers" and type(model).__name__.endswith("Trainer"):
         tokenizer = tokenizer or getattr(model, "processing_class", None) or getattr(model, "tokenizer", None)
         model = model.model
@@ -49,7 +51,7 @@ def unwrapped(model: Any, tokenizer: Any) -> tuple[Any, Any]:
 
 
 def _modality(model: Any) -> str:
-    """What a network computes with: the numbers of a text, of sound or of pictures."""
+    """Returns the kind of input that the model takes."""
     name = str(getattr(model, "main_input_name", "input_ids"))
     return {"input_ids": "text", "input_features": "sound", "input_values": "sound"}.get(name, "pictures")
 
@@ -67,13 +69,13 @@ def _find_preprocessor(model: Any) -> Any:
     }
     kind, named = kinds[takes]
     try:
-        # Nothing is fetched: what the training used is here.
+        # Never download: a preprocessor that was used in training is cached locally.
         found = kind.from_pretrained(origin, local_files_only=True) if origin else None
-    except Exception:  # whatever a folder without one leads to
+    except Exception:  # the error for a missing preprocessor varies
         found = None
     words = getattr(model.config, "vocab_size", None)
     if found is not None and takes_text and isinstance(words, int) and len(found) > words:
-        # Another one was trained with: its tokens would mean other words.
+        # The model was trained with a different tokenizer, so the token ids would not match.
         found = None
     if found is not None:
         notify(f"saved with the {named} of {origin}")
@@ -86,7 +88,7 @@ def save(model: Any, folder: str) -> dict[str, Any]:
     """Writes the model; returns fields of its manifest."""
     if _module(model) == "diffusers":
         return _save_diffusers(model, folder)
-    # Releases of sentence-transformers before 3.0 call it by another name.
+    # Before version 3.0, sentence-transformers calls this method `save`.
     write = getattr(model, "save_pretrained", None)
     if write is None and _module(model) == "sentence_transformers":
         write = model.save
@@ -121,14 +123,14 @@ def _task_of(model: Any) -> dict[str, Any]:
 
 
 def _save_adapter(model: Any, folder: str) -> dict[str, Any]:
-    """An adapter together with the model that it adapts, which a replica could find nowhere else."""
+    """Saves a PEFT adapter with its base model, which a replica could not get elsewhere."""
     base = model.get_base_model()
     if not hasattr(base, "save_pretrained"):
         raise PlatformError(
             f"the adapter's base model is {type(base).__name__}, which is not a Transformers model; merge it and "
             "register the result: run.register_model(model.merge_and_unload(), ...)"
         )
-    # PEFT has put its own layers around those of the model, which has other names for them.
+    # PEFT wraps the base model's layers, so restore their original parameter names.
     prefix, state = model.base_model.prefix, {}
     for name, value in base.state_dict().items():
         if f".{prefix}" in name or name.startswith(prefix) or ".modules_to_save." in name:
@@ -153,13 +155,13 @@ def _save_diffusers(model: Any, folder: str) -> dict[str, Any]:
 
 
 def options_of(pipeline: Any) -> dict[str, Any]:
-    """What a pipeline was made with beside its model: `top_k`, `aggregation_strategy` and their like."""
+    """Returns the options that a pipeline was created with, such as `top_k` and `aggregation_strategy`."""
     retained: dict[str, dict[str, Any]] = {}
     for part in ("preprocess", "forward", "postprocess"):
         retained[part] = {}
         for name, value in (getattr(pipeline, f"_{part}_params", None) or {}).items():
             if name == "tokenizer":
-                # Its own.
+                # The tokenizer is saved separately.
                 continue
             if hasattr(value, "name") and hasattr(type(value), "__members__"):
                 kind = type(value)
@@ -172,13 +174,13 @@ def options_of(pipeline: Any) -> dict[str, Any]:
                     notify(f"the pipeline's option {name} was not saved: {reason(error)}")
     generation = getattr(pipeline, "generation_config", None)
     if hasattr(pipeline, "_generate_kwargs"):
-        # From the fifth release on: what was asked for, and nothing that is usual.
+        # Transformers 5 and later: save only the options that differ from the defaults.
         requested = dict(pipeline._generate_kwargs)
         config = requested.pop("generation_config", None)
         known = {**(config.to_diff_dict() if config is not None else {}), **requested}
         retained["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}
     elif generation is not None:
-        # All of it: what is usual for the model is not what is usual for its pipeline.
+        # Save all options, because the pipeline's defaults differ from the model's.
         config = json.loads(generation.to_json_string(use_diff=False))
         known = {name: value for name, value in config.items() if not name.startswith("_")}
         retained["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}

@@ -1,8 +1,8 @@
-"""What a fitted model itself knows of its inputs, for one that was registered without an example.
+"""Infers the input signature of a model that is registered without an example.
 
-Most frameworks keep the names, the number or the type of what they were fitted with, and encoders the categories.
-That makes a signature and a row to try the model with. It is a proposal: only a model that answers such a row is
-known to take it, so whoever asks tries one after the other.
+Most frameworks record the names, number or types of their training features, and encoders record their categories.
+These give candidate signatures, each with a synthetic row. Callers try the candidates in order until the model accepts
+one.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any, Optional
 
-    # A signature's inputs, or None for anything, and rows that fit it.
+    # An input signature (None accepts anything), and rows that match it.
     InputCandidate = tuple[Optional[dict[str, Any]], list[Any]]
 
 TEXTS: InputCandidate = ({"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": True}, ["a good day"])
-# What a model was fitted with as numbers may have been true and false, and it does not keep which.
+# Numeric features also accept booleans, because models do not record which features were boolean.
 NUMBER = {"dtype": "float64", "booleans": True}
-# Sides of the pictures that networks are made for, most common ones first.
+# Typical input image sizes, most common first.
 IMAGE_SIZES = (224, 32, 28, 64, 96, 128, 256, 299, 384, 512)
-# Columns of which nothing is known: each may hold something else than the others.
+# With up to this many columns of unknown type, every combination of types is tried.
 MAX_GUESSED_COLUMNS = 3
-# Such columns that are tried one by one for whether they take anything.
+# With up to this many guessed columns, each is probed separately for accepting any type.
 MAX_PROBED_COLUMNS = 20
-# Parts of a network that are looked at for what it begins with.
+# Number of leading layers that are inspected to infer a network's input shape.
 MAX_INSPECTED_LAYERS = 3
-# Frameworks whose models answer a row at once and change nothing by it.
+# Frameworks whose `predict` is fast and has no side effects.
 _SAFE_TO_PROBE = {"sklearn", "imblearn", "xgboost", "lightgbm", "catboost"}
 
 
@@ -41,13 +41,15 @@ def _modules(model: Any) -> set[str]:
 
 
 def is_safe_to_probe(model: Any) -> bool:
-    """Whether the model answers a row wherever it is, and changes nothing by it."""
+    """Whether `predict` can be called during registration, on any machine and without side effects."""
     return callable(getattr(model, "predict", None)) and bool(_modules(model) & _SAFE_TO_PROBE)
 
 
 def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optional[dict[str, Any]], Optional[list[Any]]]:
-    """The signature of a model that is registered without an example, and a row that it has answered; nothing where
-    only whoever serves it can try. Says when an example is needed."""
+    """Infers a signature, and returns it with a row that the model accepted.
+
+    Returns (None, None) if only the server can probe the model, or if no candidate works. The latter prints a warning.
+    """
     from ..server.schema.inputs import Inputs
 
     if not is_safe_to_probe(model):
@@ -63,7 +65,7 @@ def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optiona
         try:
             outputs = describe(call_model(described, rows))
             return {"inputs": resolve_guesses(described, rows, call_model), "outputs": outputs}, rows
-        except Exception as error:  # whatever a model raises that takes something else
+        except Exception as error:  # a model may raise anything on unexpected input
             failure = failure or f" ({type(error).__name__}: {error})".partition("\n")[0]
     if is_quiet:
         return None, None
@@ -75,8 +77,7 @@ def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optiona
 
 
 def resolve_guesses(described: Any, rows: list[Any], call_model: Callable[[Any, list[Any]], Any]) -> Any:
-    """The description of inputs that the model has answered. Of a guessed column it says what it holds only if the
-    model takes nothing else there: some take numbers and text alike."""
+    """Finalizes the guessed column types. A column that accepts both numbers and text becomes untyped."""
     columns = (described or {}).get("columns", [])
     guessed = [index for index, column in enumerate(columns) if column.get("is_guessed")]
     if not guessed:
@@ -91,7 +92,7 @@ def resolve_guesses(described: Any, rows: list[Any], call_model: Callable[[Any, 
         row = [("a" if value != "a" else 1.0) if at in indices else value for at, value in enumerate(rows[0])]
         try:
             call_model({"kind": "table", "columns": other}, [row])
-        except Exception:  # whatever a model raises that takes something else
+        except Exception:  # a model may raise anything on unexpected input
             return False
         return True
 
@@ -104,15 +105,15 @@ def resolve_guesses(described: Any, rows: list[Any], call_model: Callable[[Any, 
 
 
 def candidates(model: Any) -> Iterator[InputCandidate]:
-    """Inputs that the model may take, the likeliest first; none where it says nothing."""
+    """Yields candidate inputs for the model, most likely first."""
     for names, propose in _KNOWN:
         if _modules(model) & names:
             yield from _safely(propose, model)
             return
     if hasattr(model, "n_features_in_"):
-        # Many libraries follow scikit-learn in this.
+        # Many libraries follow this scikit-learn convention.
         yield from _safely(_sklearn, model)
-    # A class of somebody's own often holds the model that does the work.
+    # A custom class often wraps a model of a known framework.
     for inner in list(getattr(model, "__dict__", {}).values())[:20]:
         for names, propose in _KNOWN:
             if _modules(inner) & names:
@@ -124,19 +125,19 @@ def candidates(model: Any) -> Iterator[InputCandidate]:
 def _safely(propose: Callable[[Any], Iterator[InputCandidate]], model: Any) -> Iterator[InputCandidate]:
     try:
         yield from propose(model)
-    except Exception:  # an attribute of another release, or of a model that was never fitted
+    except Exception:  # other versions and unfitted models lack some attributes
         return
 
 
 class _Column:
-    """What is known of one column: nothing, until an encoder or the like has said it."""
+    """The inferred type and a sample value of one column. Both are None until a step reveals them."""
 
     def __init__(self) -> None:
         self.described: Optional[dict[str, Any]] = None
         self.value: Any = None
 
     def set_once(self, described: dict[str, Any], value: Any) -> None:
-        """The first who knows it decides: the steps of a pipeline are asked in their order."""
+        """Sets the type unless an earlier pipeline step has set it."""
         if self.described is None:
             self.described, self.value = described, plain(value)
 
@@ -151,14 +152,14 @@ def _sklearn(model: Any) -> Iterator[InputCandidate]:
         yield {"kind": "list", "items": None, "alike": False}, [{str(getattr(first, "feature_names_", ["a"])[0]): 1}]
         return
     names = getattr(model, "feature_names_in_", None)
-    # One that was never fitted knows nothing, and says so when it is asked.
+    # An unfitted model has no feature count. Probing it reports the error.
     count = len(names) if names is not None else int(getattr(model, "n_features_in_", 1))
     columns = [_Column() for _ in range(count)]
     _inspect(model, columns)
     if names is None:
         known = {column.described["dtype"] for column in columns if column.described is not None}
         if known - {"float64", "int64"}:
-            # An array of text, or of mixed things.
+            # An array of strings or of mixed types.
             described = {"kind": "tensor", "dtype": "object", "shape": [-1, count], "holds": "anything"}
             yield described, [[1.0 if column.described is None else column.value for column in columns]]
         yield (
@@ -166,7 +167,7 @@ def _sklearn(model: Any) -> Iterator[InputCandidate]:
             [[1.0 if column.value is None else column.value for column in columns]],
         )
         return
-    # What nobody knows is most often a number.
+    # Columns of unknown type are usually numeric, so that guess comes first.
     unknown = sum(column.described is None for column in columns)
     guesses: Any = (
         itertools.product(_GUESSES, repeat=unknown) if unknown <= MAX_GUESSED_COLUMNS else zip(*[_GUESSES] * unknown)
@@ -202,7 +203,7 @@ def _first_step(model: Any) -> Any:
 
 
 def _inspect(step: Any, columns: list[_Column]) -> None:
-    """Asks a fitted step, and all that is inside, what its columns held."""
+    """Infers column types from a fitted step and its nested steps."""
     if getattr(step, "best_estimator_", None) is not None:
         _inspect(step.best_estimator_, columns)
     elif hasattr(step, "steps"):
@@ -210,7 +211,7 @@ def _inspect(step: Any, columns: list[_Column]) -> None:
             if inner is None or inner == "passthrough":
                 continue
             _inspect(inner, columns)
-            # Only these give on each column in its place.
+            # Only one-to-one transformers preserve column positions.
             if not any(kind.__name__ == "OneToOneFeatureMixin" for kind in type(inner).__mro__):
                 return
     elif hasattr(step, "transformer_list"):
@@ -227,7 +228,7 @@ def _inspect(step: Any, columns: list[_Column]) -> None:
 
 
 def _inspect_column_transformer(step: Any, columns: list[_Column]) -> None:
-    """The steps of a ColumnTransformer, each with the columns that are its own."""
+    """Inspects each step of a ColumnTransformer with the columns that it selects."""
     used = set()
     dropped = set()
     for name, inner, _ in step.transformers_:
@@ -239,7 +240,7 @@ def _inspect_column_transformer(step: Any, columns: list[_Column]) -> None:
         if not isinstance(inner, str):
             _inspect(inner, [columns[index] for index in indices])
     for index in dropped - used:
-        # The model was fitted with it and never looks at it.
+        # The column was in the training data, but the model drops it.
         columns[index].set_once({"dtype": "object", "holds": "anything", "optional": True}, None)
 
 
@@ -289,7 +290,7 @@ def _xgboost(model: Any) -> Iterator[InputCandidate]:
         kind = types[index] if index < len(types) else "float"
         if kind == "c":
             if not categories.get(name):
-                # It knows them by their places alone, and nobody could say which one is meant.
+                # The model has only category codes, so values cannot be mapped to them.
                 return
             columns.append({"name": name, "dtype": "category", "categories": plain(categories[name])})
             row.append(plain(categories[name][0]))
@@ -308,12 +309,12 @@ def _lightgbm(model: Any) -> Iterator[InputCandidate]:
     if all(name == f"Column_{index}" for index, name in enumerate(names)):
         yield {"kind": "tensor", **NUMBER, "shape": [-1, len(names)]}, [[1.0] * len(names)]
         return
-    # Categories stand in the order of their columns, which the parameters name.
+    # `pandas_categorical` lists the categories in the order of the `categorical_feature` parameter.
     known = booster.pandas_categorical or []
     output = re.search(r"^\[categorical_feature: ([\d,]*)\]$", text, re.MULTILINE)
     indices = [int(index) for index in output[1].split(",") if index] if output else []
     if known and len(indices) != len(known):
-        # Some are ordered: it has them as numbers, and nobody could say which columns those are.
+        # LightGBM treats ordered categoricals as numbers, so their columns cannot be identified.
         return
     categories = dict(zip(indices, known))
     columns: list[dict[str, Any]] = []
@@ -333,7 +334,7 @@ def _lightgbm(model: Any) -> Iterator[InputCandidate]:
 
 def _catboost(model: Any) -> Iterator[InputCandidate]:
     names = [str(name) for name in model.feature_names_]
-    # Categories and texts; it does not keep whether they were numbers.
+    # Categorical and text features. CatBoost does not record whether their values were numbers.
     named = {*model.get_cat_feature_indices(), *model.get_text_feature_indices()}
     if names == [str(index) for index in range(len(names))] and not named:
         yield {"kind": "tensor", **NUMBER, "shape": [-1, len(names)]}, [[1.0] * len(names)]
@@ -361,13 +362,13 @@ def _keras(model: Any) -> Iterator[InputCandidate]:
 
 
 def _onnx(model: Any) -> Iterator[InputCandidate]:
-    """Of a session, whose inputs say more than a graph's."""
+    """Infers inputs from an InferenceSession, which describes them better than the graph does."""
     types = {"float": "float32", "double": "float64", "string": "object"}
     fields, row = {}, {}
     for item in model.get_inputs():
         named = item.type[7:-1]
         dtype = types.get(named, named)
-        # A size without a number is open.
+        # A symbolic dimension accepts any size.
         shape = [size if isinstance(size, int) and size > 0 else -1 for size in item.shape]
         value: Any = "a" if dtype == "object" else True if dtype == "bool" else 1 if "int" in dtype else 1.0
         for index, size in reversed(list(enumerate(shape[1:], 1))):
@@ -380,7 +381,7 @@ def _onnx(model: Any) -> Iterator[InputCandidate]:
     if len(fields) == 1:
         yield next(iter(fields.values())), list(row.values())
     elif fields and all(field["shape"] == [-1, 1] for field in fields.values()):
-        # One for each column of a table.
+        # The model has one input per table column.
         columns = [{"name": name, "dtype": field["dtype"]} for name, field in fields.items()]
         yield {"kind": "table", "columns": columns}, [[value[0] for value in row.values()]]
     else:
@@ -388,7 +389,7 @@ def _onnx(model: Any) -> Iterator[InputCandidate]:
 
 
 def _torch(model: Any) -> Iterator[InputCandidate]:
-    """A network says nothing of its inputs, but its first layers do."""
+    """Infers inputs from the first layers, because a PyTorch module declares no signature."""
     parts = [part for part in itertools.islice(model.modules(), 1000) if next(part.children(), None) is None]
     inspected = 0
     for part in parts:
@@ -419,7 +420,7 @@ def _torch(model: Any) -> Iterator[InputCandidate]:
 
 
 def _transformers(model: Any) -> Iterator[InputCandidate]:
-    """Whoever loads one says what it takes: the files beside it decide that, and not its class."""
+    """Uses the loader's candidates: the inputs depend on the saved preprocessor, not on the class."""
     propose = getattr(model, "platform_proposals", None)
     if propose is not None:
         yield from propose
@@ -438,7 +439,7 @@ _KNOWN: list[tuple[set[str], Callable[[Any], Iterator[InputCandidate]]]] = [
 
 
 def rows_for(described: dict[str, Any]) -> Iterator[list[Any]]:
-    """Rows that fit a signature, for a model that was registered with one and without an example."""
+    """Yields synthetic rows for a model that has a signature but no example."""
     kind = described.get("kind")
     if kind == "table":
         yield [[_value_for(column) for column in described["columns"]]]
@@ -459,7 +460,7 @@ def rows_for(described: dict[str, Any]) -> Iterator[list[Any]]:
 
 
 def _item_for(described: Optional[dict[str, Any]]) -> Any:
-    """A value within lists."""
+    """Returns a synthetic value for a list item."""
     kind = (described or {}).get("kind")
     if described is None or kind == "list":
         return [_item_for((described or {}).get("items"))] if described else None
@@ -469,7 +470,7 @@ def _item_for(described: Optional[dict[str, Any]]) -> Any:
 
 
 def _value_for(column: dict[str, Any]) -> Any:
-    """A value of a column, by its type alone."""
+    """Returns a synthetic value of the column's type."""
     if column.get("categories"):
         return column["categories"][0]
     dtype = column["dtype"].lower()

@@ -1,7 +1,7 @@
-"""Lends a model the code that it was trained with, in a process that may have other code of the same names.
+"""Isolates a model's bundled code from modules of the same name in this process.
 
-A saved object names its classes by module, and two projects may both have a `utils.py`. So while a model is
-loaded its own modules stand in for those of this process, which are put back afterwards.
+A pickle refers to classes by module name, and two projects may both have a `utils.py`. While a model loads, its modules
+replace those of this process, which are restored afterwards.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ _lock = threading.Lock()
 
 @contextlib.contextmanager
 def code_of(manifest: dict[str, Any], folder: str) -> Iterator[None]:
-    """A block in which the modules of a model are found, and its script's names in `__main__`."""
+    """Makes the model's modules importable, and defines its script's names in `__main__`."""
     sources = manifest.get("sources") or []
     files = {item["module"]: os.path.join(folder, item["path"]) for item in sources if item["module"] != "__main__"}
     if all(_is_importable(name, path) for name, path in files.items()):
-        # It was trained by this project: its classes are those that the script has, too.
+        # This project has identical modules, so the model should share its classes.
         files = {}
     with _lock, contextlib.ExitStack() as stack:
         if files:
@@ -81,33 +81,35 @@ def _modules(files: dict[str, str]) -> Iterator[None]:
 
 
 class _FallbackFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Finds modules of loaded models where this process has none of that name: a model imports some only when it is
-    asked, and whoever pickles it again looks its classes up."""
+    """Resolves modules of loaded models when no other finder can.
+
+    A model may import modules lazily in `predict`, and pickling it again looks up its classes.
+    """
 
     def __init__(self) -> None:
         self._modules: dict[str, ModuleType] = {}
         self._others: list[SourceFinder] = []
 
     def add(self, modules: dict[str, ModuleType], finder: SourceFinder) -> None:
-        """Keeps the modules of one more model."""
+        """Registers the modules of a loaded model."""
         self._modules.update(modules)
         self._others.insert(0, finder)
         if self not in sys.meta_path:
             sys.meta_path.append(self)
 
     def find_spec(self, name: str, path: object, target: object = None) -> Optional[ModuleSpec]:
-        """Called by `import` for what nobody else has found."""
+        """Called by `import` after all other finders have failed."""
         module = self._modules.get(name)
         if module is not None:
             return importlib.util.spec_from_loader(name, self, is_package=hasattr(module, "__path__"))
         return next((spec for other in self._others if (spec := other.find_spec(name, path))), None)
 
     def create_module(self, spec: ModuleSpec) -> Optional[ModuleType]:
-        """The very module whose classes the model is made of."""
+        """Returns the existing module, so that class identities match the model's."""
         return self._modules[spec.name]
 
     def exec_module(self, module: ModuleType) -> None:
-        """It has run already."""
+        """Does nothing: the module has already been executed."""
 
 
 _fallback = _FallbackFinder()
@@ -119,7 +121,7 @@ def _script(path: str, names: Optional[list[str]]) -> Iterator[None]:
     here = main.__dict__
     is_same = _content(getattr(main, "__file__", None) or "") == _content(path)
     if is_same and names is not None and all(name in here for name in names):
-        # The script that has trained it runs again, and its own classes are meant.
+        # This is the script that trained the model, so use its own classes.
         yield
         return
     defined: dict[str, Any] = {"__name__": "__main__"}
@@ -130,5 +132,5 @@ def _script(path: str, names: Optional[list[str]]) -> Iterator[None]:
     try:
         yield
     finally:
-        # Names that the script does not have stay, or the model could not be pickled again.
+        # Leave the other names defined, so that the model can be pickled again.
         here.update(shadowed)

@@ -6,7 +6,7 @@ from .._errors import PlatformError
 
 
 def check_name(name: object) -> str:
-    """Returns the name when it has the grammar of a model name."""
+    """Returns `name` if it is a valid model name, and raises otherwise."""
     if isinstance(name, str) and re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,62}", name):
         return name
     text = name if isinstance(name, str) else ""

@@ -1,8 +1,8 @@
-"""The lines of a requirements file by which a model can be loaded again, on this Python or another.
+"""Generates the pip requirements for loading a model, on this or another Python version.
 
-What a model's file is made of is pinned: other versions may read it wrongly. Packages whose formats
-are stable are pinned where that version is built for the Python in use, and left open elsewhere, so
-that a node with another Python than the laptop's still finds one.
+Packages that the model's file depends on are pinned, because other versions may misread it. Packages with stable
+formats are pinned only on the Python versions that they support, so that a node with another Python can still install
+them.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from typing import Any
 
-# What `platform-server` needs beside a model's own packages, for the environment of a replica.
-# Wide, so that they agree with what a model names; `pyproject.toml` has the same.
+# The requirements of `platform-server` in a replica. The ranges are wide to avoid conflicts with a model's pins. Must
+# match `pyproject.toml`.
 SERVING = ("numpy>=1.21", "prometheus-client>=0.16,<1", "starlette>=0.27,<2", "uvicorn>=0.22,<1")
 
-# Distributions that are not named as their module is, and are so common that a look is saved.
+# Common distributions whose name differs from their module's. Listing them saves a slow lookup.
 _NAMES = {"sklearn": "scikit-learn", "skimage": "scikit-image", "PIL": "pillow", "cv2": "opencv-python"}
 
 
 def versions_and_lines(
     packages: Iterable[str], stable: Iterable[str], framework: str
 ) -> tuple[dict[str, str], list[str]]:
-    """Versions of what provides these top-level modules, and the requirements; `stable` are modules too."""
+    """Returns the installed versions and the requirement lines. All arguments name top-level modules."""
     versions: dict[str, str] = {}
     lines: list[str] = []
     owners: Any = None
@@ -40,8 +40,8 @@ def versions_and_lines(
             owners = _owners() if owners is None else owners
             names = sorted(set(owners.get(module, [])))
         if not names and module == framework:
-            # A saved file may be registered where nothing can load it. Of other names, only what is installed
-            # here is known to be what an index has under it.
+            # A model file can be registered without its framework installed. Other missing modules are skipped, because
+            # an index may have an unrelated package of that name.
             lines.append(_NAMES.get(module, module))
         for name in names:
             distribution = metadata.distribution(name)
@@ -51,7 +51,7 @@ def versions_and_lines(
 
 
 def modules_from_folders() -> Iterator[str]:
-    """Top-level modules of what was installed from a folder or a file of this machine."""
+    """Yields the top-level modules of packages that were installed from a local path."""
     for distribution in metadata.distributions():
         if _is_local(_origin(distribution)):
             yield from (distribution.read_text("top_level.txt") or "").split()
@@ -61,7 +61,7 @@ def modules_from_folders() -> Iterator[str]:
 def _origin(distribution: metadata.Distribution) -> dict[str, Any]:
     """Where a distribution came from, when not from an index: its `direct_url.json`."""
     if (distribution.read_text("INSTALLER") or "").strip() == "conda":
-        # It names the folder in which conda's own builders made the package.
+        # For conda packages, the file names conda's build folder.
         return {}
     text = distribution.read_text("direct_url.json")
     try:
@@ -72,12 +72,12 @@ def _origin(distribution: metadata.Distribution) -> dict[str, Any]:
 
 
 def _is_local(origin: dict[str, Any]) -> bool:
-    """Whether no other machine can install it from there. An index may have another package of the same name."""
+    """Whether the package came from a local path. An index may have an unrelated package of the same name."""
     return "dir_info" in origin or str(origin.get("url", "")).startswith("file:")
 
 
 def _address(origin: dict[str, Any]) -> str:
-    """From where pip installs the same again."""
+    """Returns a URL from which pip can install the identical package."""
     url = str(origin["url"])
     fragments: list[str] = []
     if "vcs_info" in origin:
@@ -123,7 +123,7 @@ def _lines(name: str, distribution: metadata.Distribution, is_stable: bool) -> l
     if "url" in origin:
         return [f"{name} @ {_address(origin)}"]
     if re.search(r"dev|\+git", distribution.version):
-        # Built from a repository that nobody knows any more: no index has it.
+        # A development build of unknown origin. No index has this version.
         return [name]
     # A local part ("2.1+cu121") names a build that an index may not have.
     pin = f"{name}=={distribution.version.partition('+')[0]}"
@@ -131,7 +131,7 @@ def _lines(name: str, distribution: metadata.Distribution, is_stable: bool) -> l
     minors = [int(minor) for minor in re.findall(r":: Python :: 3\.(\d+)$", classifiers, re.MULTILINE)]
     if not is_stable or not minors:
         return [pin]
-    # A new Python is older than what a package says of itself, and this one works.
+    # Classifiers lag behind new Python releases, and the package evidently works on this one.
     minors.append(sys.version_info.minor)
     low, high = f'"3.{min(minors)}"', f'"3.{max(minors)}"'
     return [

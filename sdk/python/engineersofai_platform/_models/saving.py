@@ -1,8 +1,7 @@
-"""Saves a model in its framework's own format, with a manifest that says what it needs to be loaded.
+"""Saves a model in its framework's native format, with a manifest that describes how to load it.
 
-The framework is read off the names of the modules its classes come from, so that nothing is
-imported that the script has not imported already. Formats that cannot run code when loaded come
-first: safetensors, skops, ONNX, JSON. Where only pickle will do, the manifest says so.
+The framework is detected from the module names of the model's classes, which needs no imports. Formats that cannot run
+code are preferred: safetensors, skops, ONNX and JSON. The manifest records when pickle was necessary.
 """
 
 from __future__ import annotations
@@ -91,7 +90,7 @@ def save(
         versions, needed = frameworks.requirements_of(chosen, code, written.pop("needs", ()), takes_table)
         manifest: dict[str, Any] = {
             "manifest_version": 1,
-            # Tells this registration from every other one, also from one of the same bytes.
+            # Unique per registration, even if the model's bytes are identical.
             "id": os.urandom(16).hex(),
             "name": name,
             "run": run,
@@ -122,7 +121,7 @@ def save(
                 json.dump(profile, file, allow_nan=False, separators=(",", ":"))
         with open(os.path.join(staging, MANIFEST), "w", encoding="utf-8") as file:
             json.dump(manifest, file, allow_nan=False, indent=2, sort_keys=True, default=str)
-        # What the record carries is what the file says, so the two can never differ.
+        # Read the manifest back, so that the journal record matches the file exactly.
         with open(os.path.join(staging, MANIFEST), encoding="utf-8") as file:
             manifest = json.load(file)
         return Saved(chosen.name, manifest, _store(staging, files_folder))
@@ -152,11 +151,13 @@ def _takes_table(signature: Any) -> bool:
 
 
 def _inferred(model: Any, name: str, example: Any, rows: Any) -> tuple[Any, Any]:
-    """The signature that an example shows, and its rows. An example that the model does not take is one of another
-    form, such as a single row: then what the model itself knows counts."""
+    """Infers the signature from the example, and returns it with the example rows.
+
+    If the model rejects the example, such as a single row instead of a batch, infers the signature from the model.
+    """
     try:
         described: dict[str, Any] = {"inputs": signatures.describe(example)}
-    except Exception as error:  # an exotic input must not cost the model its registration
+    except Exception as error:  # an unusual example must not fail the registration
         notify(f"cannot infer a signature from the example ({type(error).__name__}: {error})")
         return None, rows
     predict = getattr(model, "predict", None)
@@ -164,13 +165,13 @@ def _inferred(model: Any, name: str, example: Any, rows: Any) -> tuple[Any, Any]
         return described, rows
     try:
         described["outputs"] = signatures.describe(predict(example))
-    except Exception as error:  # whatever a model raises that takes something else
+    except Exception as error:  # a model may raise anything on unexpected input
         message = f"model {name!r} fails on its example ({type(error).__name__}: {error})".partition("\n")[0]
         learned, others = introspection.signature_of(model, name, is_quiet=True)
         if learned is not None:
             notify(f"{message}; its signature was inferred from the model instead")
             return learned, others
-        # Those of some frameworks want tensors, which only their servers make of rows.
+        # Other frameworks need tensors, which only the server builds from rows, so their failure is expected.
         if introspection.is_safe_to_probe(model) or getattr(model, frameworks.MARK, False):
             notify(f"{message}, so it cannot be served; register it with an example that its predict method accepts")
     return described, rows

@@ -1,4 +1,4 @@
-"""Describes example inputs: columns, types and shapes, without importing what made them."""
+"""Infers columns, types and shapes from example inputs, without importing their libraries."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from typing import Any, Optional
 
-# Rows of an example that are kept.
+# Number of example rows that are stored.
 SAMPLE_ROWS = 5
-# Categories of a column that are kept; one with more is text by another name.
+# A column with more categories is treated as text.
 MAX_CATEGORIES = 1000
-# Values that are looked at to learn what a column of Python objects holds, and items of a list.
+# Number of values inspected to infer the type of an object column or a list.
 MAX_VALUES = 1000
 # Key in a DataFrame's `attrs` for the CSV format of each column; see `tables.Table.example`.
 FORMATS = "platform.formats"
-# Likewise for the names of the columns that the model ignores.
+# Key in `attrs` for the names of the columns that the model ignores.
 UNUSED = "platform.unused"
 
-# Polars' names of types, as the pandas types that a served model is given.
+# Maps Polars types to the pandas types that a served model receives.
 _POLARS = {
     "String": "object",
     "Utf8": "object",
@@ -37,7 +37,7 @@ def is_table(value: Any) -> bool:
 
 
 def describe(value: Any) -> dict[str, Any]:
-    """Columns of tables, type and shape of arrays, fields of mappings; the first axis is left open."""
+    """Returns the signature of a table, array, mapping, list or scalar. The first axis can have any size."""
     if _is_stream(value):
         value = list(value)
     if is_table(value):
@@ -61,13 +61,13 @@ def describe(value: Any) -> dict[str, Any]:
         return {"kind": "mapping", "fields": {str(key): describe(field) for key, field in value.items()}}
     if isinstance(value, (list, tuple)):
         items = _common([describe(item) for item in value[:MAX_VALUES]])
-        # Earlier releases described the first item alone, and said nothing of the others.
+        # `alike` means that all items match. Signatures of earlier releases lack it, and describe only the first item.
         return {"kind": "list", "items": items, "alike": items is not None}
     return {"kind": "scalar", "dtype": type(value).__name__}
 
 
 def _is_stream(value: Any) -> bool:
-    """Whether this gives its values one after the other, and is no list yet: a generator, a range, a dict's values."""
+    """Whether this is an iterable to convert to a list, such as a generator, a range or a dict view."""
     return hasattr(value, "__next__") or type(value).__name__ in ("range", "dict_values", "dict_keys", "deque")
 
 
@@ -86,7 +86,7 @@ def _common(items: list[dict[str, Any]]) -> Optional[dict[str, Any]]:
         inner = _common([item["items"] for item in known if item["items"] is not None])
         return {"kind": "list", "items": inner, "alike": inner is not None and all(item["alike"] for item in known)}
     if all(item["kind"] == "mapping" for item in known):
-        # Fields that some of them lack are described by those that have them.
+        # An optional field is described from the items that have it.
         names = {name: None for item in known for name in item["fields"]}
         fields = {name: _common([item["fields"][name] for item in known if name in item["fields"]]) for name in names}
         return {"kind": "mapping", "fields": fields}
@@ -97,7 +97,7 @@ def _column(name: Any, values: Any) -> dict[str, Any]:
     dtype = values.dtype
     column: dict[str, Any] = {"name": str(name), "dtype": str(dtype)}
     if isinstance(name, int):
-        # A table made of an array has numbers for names, and the model may look them up.
+        # A DataFrame built from an array has integer column labels, which the model may use.
         column["label"] = int(name)
     if type(dtype).__module__.startswith("polars"):
         named = column["dtype"].partition("(")[0]
@@ -106,7 +106,7 @@ def _column(name: Any, values: Any) -> dict[str, Any]:
             column["holds"] = "text"
         return column
     categories = getattr(dtype, "categories", None)
-    # A model knows a category by its place among all of them.
+    # Models identify a category by its index, so store the complete list.
     if categories is not None and len(categories) <= MAX_CATEGORIES:
         column["categories"] = plain(categories)
         if dtype.ordered:
@@ -117,7 +117,7 @@ def _column(name: Any, values: Any) -> dict[str, Any]:
 
 
 def objects(values: Iterable[Any]) -> dict[str, Any]:
-    """What a column of Python objects holds, and how it writes what is missing: `None`, else NaN."""
+    """Describes the values of an object column, and whether missing ones are None instead of NaN."""
     holds, found = set(), {}
     for value in values:
         if value is None:
@@ -133,7 +133,7 @@ def _holds(value: Any) -> str:
     kind = type(value).__name__
     if isinstance(value, bool) or kind in ("bool_", "bool"):
         return "booleans"
-    # NumPy's numbers are known by their methods.
+    # NumPy scalars are detected by duck typing.
     if isinstance(value, (int, float)) or hasattr(value, "dtype") and not getattr(value, "shape", None):
         return "numbers"
     return {"date": "dates", "datetime": "times", "Timestamp": "times", "Decimal": "decimals"}.get(kind, "anything")
@@ -159,7 +159,7 @@ def sample(value: Any) -> Any:
 
 
 def plain(value: Any) -> Any:
-    """A JSON value: arrays as lists, what is missing as null, endless numbers and dates as text."""
+    """Converts a value to JSON types: arrays to lists, missing values to None, infinities and dates to text."""
     if value is None or isinstance(value, (bool, str)):
         return value
     if isinstance(value, float):
@@ -177,17 +177,17 @@ def plain(value: Any) -> Any:
     if hasattr(value, "detach"):
         value = value.detach().cpu()
     if hasattr(value, "toarray"):
-        # Sparse matrices list nothing by themselves.
+        # Sparse matrices have no `tolist`.
         value = value.toarray()
     if hasattr(value, "numpy") and not hasattr(value, "tolist"):
         value = value.numpy()
     if getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m") and hasattr(value, "astype"):
-        # NumPy lists dates as a count of nanoseconds.
+        # `tolist` would return dates as nanosecond counts.
         return _dates(value)
     if hasattr(value, "tolist"):
         listed = value.tolist()
         if isinstance(listed, list) and _is_plain(value):
-            # Value by value would take longer than most models do.
+            # Fast path: converting each value would take longer than most predictions.
             return listed
         return plain(listed) if not hasattr(listed, "tolist") else str(listed)
     if hasattr(value, "items"):
@@ -196,17 +196,17 @@ def plain(value: Any) -> Any:
 
 
 def _is_plain(value: Any) -> bool:
-    """Whether all of an array of NumPy's has a number in JSON."""
+    """Whether this is a NumPy array of booleans or finite numbers."""
     if not hasattr(value, "flat") or value.dtype.kind not in "iubf":
         return False
-    # It is there, as the array is one of its own.
+    # NumPy must already be imported, since this is a NumPy array.
     numpy = sys.modules["numpy"]
     return value.dtype.kind != "f" or bool(numpy.isfinite(value).all())
 
 
 def _dates(value: Any) -> Any:
     if hasattr(value, "to_numpy"):
-        # A column of pandas, whose time zone NumPy would lose.
+        # Iterate over a pandas column, because conversion to NumPy would drop its time zone.
         return [plain(item) for item in value]
     texts = value.astype(str).tolist()
     return _without_missing(texts)

@@ -1,4 +1,4 @@
-"""Which files an artifact is made of, and what they are called in the run."""
+"""Maps local files and folders to artifact names."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ if TYPE_CHECKING:
 
 
 def clean_name(name: str) -> str:
-    """A relative path with `/`, checked so that it stays inside the run's folder."""
+    """Normalizes an artifact name to a relative `/` path. Rejects names that escape the run's folder."""
     parts = [part for part in name.replace(os.sep, "/").split("/") if part not in ("", ".")]
     if name.startswith("/") or not parts or ".." in parts or name[1:2] == ":":
         raise PlatformError(
             f"artifact name {name!r} is outside the run's folder; use a relative path without '..', such as "
             "plots/loss.png"
         )
-    # What a path must not hold on any system that may one day read it.
+    # Replace characters that are invalid in paths on some operating system.
     return re.sub(r"[\x00-\x1f\x7f-\x9f\\]", "_", "/".join(parts))
 
 
 def files_of(path: Union[str, os.PathLike[str]], name: Optional[str]) -> Iterator[tuple[str, str]]:
-    """Pairs of artifact path and file, sorted; a folder gives every regular file beneath it."""
+    """Returns sorted (artifact name, local file) pairs for a file, or for all regular files in a folder."""
     source = os.fspath(path)
     base = clean_name(name if name is not None else os.path.basename(os.path.abspath(source)))
     if os.path.isfile(source):

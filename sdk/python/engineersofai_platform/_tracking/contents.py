@@ -1,7 +1,7 @@
-"""Makes files of what a script has in memory: pictures, figures, tables, text. Loaded when one is logged.
+"""Serializes images, figures, tables and text to artifact files. Imported on first use.
 
-The libraries behind these objects are only used through the objects themselves, so that nothing is imported
-that the script has not imported already. Only PyYAML and PIL are looked for, and done without.
+Objects are accessed by duck typing, so no library is imported that the script has not imported itself. The exceptions
+are PyYAML and Pillow, which are optional.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# Channels of a picture, and the number by which PNG knows them.
+# PNG colour type by number of channels.
 _COLOUR_TYPES = {1: 0, 2: 4, 3: 2, 4: 6}
 
 
@@ -35,7 +35,7 @@ def write(kind: str, value: Any, name: str, step: Optional[int], files_folder: s
         extension = {"text": ".txt", "image": ".png", "figure": ".png"}.get(kind, ".json")
         name += extension
     if step is not None:
-        # All with the same number of digits, so that they are listed in order.
+        # Zero-padded, so that the names sort by step.
         name = f"{os.path.splitext(name)[0]}/{int(step):06d}{extension}"
     content = _WRITERS[kind](value, extension)
     os.makedirs(files_folder, mode=0o700, exist_ok=True)
@@ -54,7 +54,7 @@ def write(kind: str, value: Any, name: str, step: Optional[int], files_folder: s
 
 
 def with_note(notes: str, text: str, at_seconds: int) -> str:
-    """The notes with a line more; the oldest ones go where a tag has no room for all."""
+    """Appends a timestamped line, and drops the oldest lines if the tag would be too long."""
     import time
 
     lines = [*notes.splitlines(), f"{time.strftime('%Y-%m-%d %H:%M', time.gmtime(at_seconds))} UTC: {text}"]
@@ -82,7 +82,7 @@ def _json(value: Any, indent: Optional[int] = None) -> bytes:
 
 
 def _table(value: Any, extension: str) -> bytes:
-    """The form in which MLflow keeps its tables, too."""
+    """Encodes a table as CSV, or as JSON in MLflow's layout."""
     if extension not in (".json", ".csv"):
         raise PlatformError(f"cannot write a table as {extension}; use a name that ends with .json or .csv")
     columns, rows = _columns_and_rows(value)
@@ -108,7 +108,7 @@ def _columns_and_rows(value: Any) -> tuple[list[str], list[list[Any]]]:
     rows = list(value)
     if not all(isinstance(row, dict) for row in rows):
         raise PlatformError("the table must be a DataFrame, a list of dictionaries, or a dictionary of columns")
-    # In the order in which the rows name them.
+    # Columns are ordered by first appearance.
     columns = list(dict.fromkeys(name for row in rows for name in row))
     return [str(name) for name in columns], [[plain(row.get(name)) for name in columns] for row in rows]
 
@@ -116,19 +116,19 @@ def _columns_and_rows(value: Any) -> tuple[list[str], list[list[Any]]]:
 def _figure(value: Any, extension: str) -> bytes:
     if hasattr(value, "to_plotly_json"):
         if extension == ".html":
-            # With the program that draws it: whoever opens the file may have no internet.
+            # Embed plotly.js, so that the file opens offline.
             return str(value.to_html(include_plotlyjs=True)).encode()
         if extension == ".json":
             return str(value.to_json()).encode()
         try:
             return bytes(value.to_image(format=extension[1:]))
-        except Exception as error:  # what draws it is a package of its own, which says that in its own way
+        except Exception as error:  # the renderer is a separate package with its own exceptions
             message = str(error).strip().partition("\n")[0]
             raise PlatformError(
                 f"plotly could not write {extension} ({message}); use .html or .json, which need no extra package"
             ) from None
     if not hasattr(value, "savefig"):
-        # Axes, and what pandas and seaborn give back.
+        # Axes, which pandas and seaborn also return, refer to their figure.
         value = getattr(value, "figure", value)
     if not hasattr(value, "savefig"):
         raise PlatformError(f"{type(value).__name__} is not a figure; pass a matplotlib or plotly figure")
@@ -157,7 +157,7 @@ def _image(value: Any, extension: str) -> Any:
 
 
 def _pixels(value: Any) -> Any:
-    """Bytes by height, width and channel."""
+    """Converts an image to a uint8 array of shape (height, width, channels)."""
     if hasattr(value, "detach"):
         value = value.detach().cpu()
     if "numpy" not in sys.modules and not hasattr(value, "__array__"):
@@ -168,7 +168,7 @@ def _pixels(value: Any) -> Any:
     if pixels.ndim == 2:
         pixels = pixels[:, :, None]
     if pixels.ndim == 3 and pixels.shape[2] not in _COLOUR_TYPES and pixels.shape[0] in _COLOUR_TYPES:
-        # PyTorch has the channels in front.
+        # PyTorch uses channels-first order.
         pixels = pixels.transpose(1, 2, 0)
     if pixels.ndim != 3 or pixels.shape[2] not in _COLOUR_TYPES or 0 in pixels.shape:
         raise PlatformError(
@@ -183,7 +183,7 @@ def _pixels(value: Any) -> Any:
 def _png(pixels: Any) -> bytes:
     height, width, channels = pixels.shape
     header = struct.pack(">IIBBBBB", width, height, 8, _COLOUR_TYPES[channels], 0, 0, 0)
-    # Each row begins with the number of its filter: none.
+    # Each scanline starts with its filter type. 0 means no filter.
     rows = b"".join(b"\0" + row.tobytes() for row in pixels)
     chunks = ((b"IHDR", header), (b"IDAT", zlib.compress(rows, 6)), (b"IEND", b""))
     parts = [struct.pack(">I", len(data)) + kind + data + _check(kind + data) for kind, data in chunks]

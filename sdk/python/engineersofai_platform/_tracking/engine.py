@@ -1,6 +1,6 @@
 """The two background threads of a process: one writes journals, one sends them.
 
-They are apart because a slow server must never delay writing, which is what frees memory. Both are
+They are separate because a slow server must never delay writing, which is what frees memory. Both are
 daemons started with the first run, and again in a forked child once it records something.
 """
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from .upload import Uploader
 
 FLUSH_SECONDS = 0.5
-# The shortest pause between two sendings: points are worth batching.
+# Minimum interval between uploads, so that points are batched.
 SEND_SECONDS = 0.25
 MAX_BACK_OFF_SECONDS = 30.0
 
@@ -33,7 +33,7 @@ class Sender:
 
     def __init__(self, server: Server) -> None:
         self.server = server
-        # Why nothing will be sent any more in this process.
+        # The error that has permanently stopped uploads in this process.
         self.fatal_error: Optional[str] = None
         self._uploaders: dict[Recorder, Uploader] = {}
         self._changed = threading.Condition()
@@ -41,7 +41,7 @@ class Sender:
         self._failures = 0
         self._succeeded = False
         self._is_connect_error = False
-        # How many callers wait for delivery; while any does, pauses are short.
+        # Number of callers that wait for delivery. While there are any, retry delays are short.
         self._waiting = 0
         self._flush_requested = threading.Event()
         self._thread: Optional[threading.Thread] = None
@@ -61,22 +61,22 @@ class Sender:
                 thread.start()
                 self._thread = thread
             except RuntimeError:
-                # The interpreter is ending; `sync` delivers what is left.
+                # The interpreter is shutting down. `sync` can upload the rest later.
                 self.fatal_error = "the process is exiting"
 
     def wake(self) -> None:
-        """There is something to send."""
+        """Signals that there are new records to send."""
         self._wake.set()
 
     def left(self, recorder: Recorder) -> int:
-        """How many records of this recorder have not arrived."""
+        """Returns the number of unacknowledged records of this recorder."""
         if recorder.delivered:
             return 0
         uploader = self._uploaders.get(recorder)
         return recorder.journal.sequence - (uploader.watermark if uploader is not None else 0)
 
     def wait(self, done: Callable[[], bool], seconds: float) -> bool:
-        """Waits until `done`, the deadline, or until it is clear that nobody answers."""
+        """Waits until `done()` is true. Returns False on timeout or if the server is known to be down."""
         if done():
             return True
         if self.fatal_error is not None:
@@ -112,7 +112,7 @@ class Sender:
                 self._wake.wait()
             pause = self._pause()
             if pause:
-                # In back-off new records do not shorten the pause; somebody who waits does.
+                # New records do not interrupt the back-off, but a waiting caller does.
                 self._flush_requested.wait(pause)
             self._wake.clear()
             try:
@@ -152,7 +152,7 @@ class Sender:
         if self._failures == 0:
             return 0.0
         if self._flush_requested.is_set():
-            # Somebody waits, and only for seconds: try again soon, but do not spin.
+            # A caller is waiting with a short timeout: retry soon, but do not spin.
             time.sleep(0.1)
             return 0.0
         longest = min(MAX_BACK_OFF_SECONDS, 0.5 * 2.0 ** min(self._failures, 10))
@@ -174,7 +174,7 @@ class Sender:
             except Rejected as rejection:
                 if rejection.status == 401:
                     raise
-                # The other runs of this process may fare better.
+                # The server may still accept the other runs of this process.
                 recorder.rejected = True
                 notify(f"run {recorder.run}: {self.server.url} rejected its records ({rejection.message})")
                 continue
@@ -193,7 +193,7 @@ class Engine:
         self.spool = _settings.usable_spool_folder()
         self.recorders: list[Recorder] = []
         self.samplers: list[Callable[[float], None]] = []
-        # Closed ones whose delivery nobody has waited for yet.
+        # Closed recorders that `wait_for_delivery` has not handled yet.
         self._closed: list[Recorder] = []
         self.sender: Optional[Sender] = None
         self._agent_sends = _settings.agent_sends()
@@ -203,7 +203,7 @@ class Engine:
         self._lock = threading.Lock()
 
     def after_fork(self) -> None:
-        """In a forked child: no thread is left, and no connection may be shared."""
+        """Resets the state in a forked child, which has no threads and must not share connections."""
         self.sender = None
         self._server_resolved = False
         self._wake = threading.Event()
@@ -214,26 +214,26 @@ class Engine:
         self._closed = []
 
     def add(self, recorder: Recorder) -> None:
-        """Serves a recorder from now on."""
+        """Starts flushing a recorder."""
         with self._lock:
             self.recorders.append(recorder)
         self.start()
 
     def remove(self, recorder: Recorder) -> None:
-        """The recorder's journal is closed; what is undelivered is still sent."""
+        """Stops flushing a closed recorder. Its pending records are still uploaded."""
         with self._lock:
             if recorder in self.recorders:
                 self.recorders.remove(recorder)
                 self._closed.append(recorder)
 
     def wake(self) -> None:
-        """Flush soon."""
+        """Requests an early flush."""
         if self._thread is None:
             self.start()
         self._wake.set()
 
     def start(self) -> None:
-        """Starts what is not running."""
+        """Creates the sender and starts the flusher thread, if needed."""
         with self._lock:
             if not self._agent_sends and not self._server_resolved:
                 self._server_resolved = True
@@ -252,11 +252,11 @@ class Engine:
                     thread.start()
                     self._thread = thread
                 except RuntimeError:
-                    # The interpreter is ending: what is left is written at close.
+                    # The interpreter is shutting down. Closing the run writes the remaining records.
                     pass
 
     def deliver(self, recorder: Recorder) -> None:
-        """There may be new lines of this recorder to send."""
+        """Notifies the sender that this recorder may have new records."""
         if self.sender is not None and recorder.journal.sequence:
             self.sender.add(recorder)
             self.sender.wake()
@@ -282,7 +282,7 @@ class Engine:
                     notify(f"run {recorder.run}: {type(error).__name__}: {error}", once=("drain", recorder.run))
 
     def wait_for_delivery(self, seconds: float) -> None:
-        """Waits a bounded time for every closed journal to arrive, and says what did not."""
+        """Waits up to `seconds` for closed journals to be uploaded, and reports those that were not."""
         with self._lock:
             closed, self._closed = self._closed, []
         if self._agent_sends:
@@ -293,11 +293,11 @@ class Engine:
             left = recorder.journal.sequence
             if sender is not None and left:
                 if not sender.wait(_is_settled(recorder), end - time.monotonic()):
-                    # What is known to be down is not waited for again.
+                    # After one failure, do not wait for the remaining journals.
                     end = 0.0
                 left = sender.left(recorder)
             if left > 0:
-                # To its own run `platform run --dev` lends this package, which may be nowhere else.
+                # `platform run --dev` provides the SDK to its run, so the user may not have it installed.
                 is_dev_run = recorder.run.startswith("dev-")
                 sync = "platform sync" if is_dev_run else "python -m engineersofai_platform sync"
                 notify(
@@ -306,7 +306,7 @@ class Engine:
                 )
 
     def result_for(self, recorder: Recorder, sequence: int) -> Optional[dict[str, Any]]:
-        """What the store said to a record, once it is known."""
+        """Returns the server's result for a record, or None if it has not arrived."""
         if not self._agent_sends:
             return recorder.results.get(sequence)
         import json
@@ -323,7 +323,7 @@ class Engine:
         return None
 
     def wait_for_result(self, recorder: Recorder, sequence: int, seconds: float) -> Optional[dict[str, Any]]:
-        """The answer to a record, or None when it did not come within the bound."""
+        """Waits for the server's result for a record. Returns None on timeout."""
         if self.sender is not None:
             self.deliver(recorder)
             self.sender.wait(lambda: recorder.rejected or self.result_for(recorder, sequence) is not None, seconds)

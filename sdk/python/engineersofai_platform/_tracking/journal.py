@@ -1,4 +1,4 @@
-"""The journal on disk: whole lines, numbered without a gap, in segments of one writer.
+"""The on-disk journal: consecutively numbered lines in segment files, each with a single writer.
 
 The format is the contract of docs/reference/journal.md. This module only appends; it knows nothing
 of buffers, servers or threads, and its caller holds a lock.
@@ -17,12 +17,11 @@ BLOCK_BYTES = 256 * 1024
 
 
 def new_writer() -> str:
-    """A name for this process as a writer."""
+    """Returns a random writer id."""
     return "w-" + os.urandom(8).hex()
 
 
 def segment_name(number: int) -> str:
-    """File name of a segment."""
     return f"{number:08d}.ndjson"
 
 
@@ -43,8 +42,11 @@ class Journal:
         self._descriptor: Optional[int] = None
 
     def append(self, records: list[str]) -> int:
-        """Appends records, each the fields of a JSON object from `"k"` on, and returns the number
-        of the last. On an error nothing of them is in the journal, and the call may be repeated."""
+        """Appends records and returns the last sequence number.
+
+        Each record is the text of a JSON object's fields, starting with `"k"`. On an error nothing is appended, so the
+        call can be retried.
+        """
         if not records:
             return self.sequence
         descriptor = self._open()
@@ -60,7 +62,7 @@ class Journal:
             while written < len(content):
                 written += os.write(descriptor, content[written:] if written else content)
         except OSError:
-            # Cut a torn line off again, so that what follows later starts on a line of its own.
+            # Remove the partial write, so that the next record starts on a new line.
             os.ftruncate(descriptor, self._size)
             raise
         self._size += len(content)
@@ -79,8 +81,8 @@ class Journal:
             self._size = 0
             self._descriptor = descriptor
             lock_segment(descriptor)
-            # A file whose name is not on the disk is gone after a loss of power, whatever was synced into
-            # it. The names on the way to it are new with the first.
+            # Sync the directory entry, or a power failure could lose the file despite fsync. For the first segment, the
+            # parent directories are new too.
             sync_folder(self.folder)
             if self._segment == 1:
                 sync_folder(self.run_folder)
@@ -97,10 +99,10 @@ class Journal:
                 os.close(descriptor)
 
     def close(self) -> None:
-        """Makes everything durable and marks that this writer appends nothing more."""
+        """Syncs the journal and writes the `closed` marker."""
         if self.closed:
             return
-        # Told last: a sender that saw it earlier could remove the folder under the marker's feet.
+        # Set `self.closed` last, or the sender could remove the folder while the marker is being written.
         try:
             if self._segment == 0:
                 return
@@ -112,7 +114,7 @@ class Journal:
             self.closed = True
 
     def abandon(self) -> None:
-        """Lets go of the file in a forked child: the parent goes on writing it."""
+        """Closes the inherited descriptor in a forked child. The parent keeps writing to the file."""
         if self._descriptor is not None:
             try:
                 os.close(self._descriptor)
@@ -123,7 +125,7 @@ class Journal:
 
 
 def sync_folder(folder: str) -> None:
-    """Makes the names in a folder durable, where its file system can; costs a wait for the disk."""
+    """Calls fsync on a directory, if the file system supports it. Blocks on the disk."""
     try:
         descriptor = os.open(folder, os.O_RDONLY | getattr(os, "O_DIRECTORY", 0))
     except OSError:
@@ -131,14 +133,14 @@ def sync_folder(folder: str) -> None:
     try:
         os.fsync(descriptor)
     except OSError:
-        # Some shared file systems sync no folders. What is in the files is not lost by going on.
+        # Some network file systems cannot sync directories. The file contents are unaffected.
         pass
     finally:
         os.close(descriptor)
 
 
 def lock_segment(descriptor: int) -> None:
-    """Holds a lock as long as the writer lives: how `sync` tells a dead writer from a silent one."""
+    """Locks the segment while the writer lives, so that `sync` can distinguish dead writers from idle ones."""
     try:
         import fcntl
 
@@ -148,7 +150,7 @@ def lock_segment(descriptor: int) -> None:
 
 
 def _hash_file(path: str, is_growing: Callable[[], bool] = lambda: False) -> tuple[str, int]:
-    """Returns SHA-256 and size. At the end of the file it goes on while `is_growing`."""
+    """Returns the SHA-256 and size of a file. Keeps reading past the end while `is_growing()` is true."""
     import hashlib
 
     digest, size, may_grow = hashlib.sha256(), 0, True
@@ -162,7 +164,6 @@ def _hash_file(path: str, is_growing: Callable[[], bool] = lambda: False) -> tup
 
 
 def sha256_of(path: str) -> str:
-    """The SHA-256 of a file."""
     return _hash_file(path)[0]
 
 

@@ -113,7 +113,7 @@ def _metadata_head(distribution: str) -> str:
 
 
 def context() -> dict[str, str]:
-    """Where the run was started, for whoever looks at it later."""
+    """Describes the script, interpreter and host that started the run."""
     known = {
         "script": sys.argv[0] if sys.argv else "",
         "python": ".".join(str(part) for part in sys.version_info[:3]),

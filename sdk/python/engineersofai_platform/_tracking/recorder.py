@@ -1,8 +1,8 @@
-"""From calls in the training process to journal lines: a bounded buffer and its encoding.
+"""Buffers logging calls and encodes them as journal lines.
 
-The training thread appends a tuple and returns. `drain`, called by the flusher thread, gives points
-their default steps, encodes them and appends them to the journal. When the disk refuses, encoded
-records wait in memory up to a bound; what is above it is counted and said, never silently lost.
+The training thread appends a tuple and returns. The flusher thread calls `drain`, which assigns default steps, encodes
+the points and appends them to the journal. If the write fails, records stay in memory up to a limit. Records above the
+limit are counted and reported as lost.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Any, Optional
 
-# Calls in the buffer at which the flusher is woken early.
+# Buffer length at which the flusher is woken early.
 WAKE_ENTRIES = 4096
-# Calls in the buffer above which the caller encodes and writes itself: about 12 MB of memory.
+# Buffer length, about 12 MB, above which the caller flushes synchronously.
 INLINE_ENTRIES = 32768
 # Points in one record: a line of some 200 kB, well under the 4 MiB of one request.
 RECORD_POINTS = 4096
@@ -30,41 +30,41 @@ RECORD_POINTS = 4096
 RECORD_FIELDS = 100
 NAME_BYTES = 250
 TEXT_CHARACTERS = 4096
-# Points kept in memory while the disk refuses: about 15 MB.
+# Maximum points held in memory while disk writes fail: about 15 MB.
 MAX_PENDING_POINTS = 200_000
 
 _MINIMUM_STEP, _MAXIMUM_STEP = -(2**63), 2**63 - 1
 
 
 def text_of(value: object) -> str:
-    """Strict JSON."""
+    """Encodes compact JSON. Rejects NaN and infinities."""
     return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 def encode_non_finite(value: float) -> str:
-    """How the journal spells what JSON has no number for."""
+    """Encodes NaN or an infinity as a JSON string."""
     if value != value:
         return '"NaN"'
     return '"Infinity"' if value > 0 else '"-Infinity"'
 
 
 class Recorder:
-    """What one process records of one run."""
+    """The buffer and journal of one run in one process."""
 
     def __init__(self, spool: str, run: str, wake: Callable[[], None]) -> None:
         self.spool = spool
         self.run = run
         self.journal = Journal(spool, run)
         self.dropped = 0
-        # What the store said to records of ours, by sequence, where this process sends itself.
+        # The server's results by sequence number. Unused when the agent uploads the journal.
         self.results: dict[int, dict[str, Any]] = {}
-        # The journal is closed and all of it has arrived.
+        # True once the journal is closed and fully uploaded.
         self.delivered = False
-        # The store will not take this run's records, whoever sends them how often.
+        # True if the server has permanently rejected this run's records.
         self.rejected = False
         self._wake = wake
         self._steps: dict[str, int] = {}
-        # Gets the newest value of each metric, where somebody wants to read them back without a server.
+        # If set, receives the latest value of each metric, so that it can be read without a server.
         self.newest: Optional[dict[str, float]] = None
         self._start()
 
@@ -79,7 +79,7 @@ class Recorder:
         self._full = False
 
     def after_fork(self) -> None:
-        """In a forked child: what the parent buffered is the parent's, and this is a new writer."""
+        """Starts a new journal in a forked child, and discards the entries that the parent buffered."""
         self.journal.abandon()
         self.journal = Journal(self.spool, self.run)
         self.dropped = 0
@@ -87,11 +87,11 @@ class Recorder:
         self.delivered = False
         self.rejected = False
         self._start()
-        # No thread survives a fork; the first entry calls `pressed`, which starts them again.
+        # Threads do not survive a fork. The first entry calls `on_buffer_full`, which restarts them.
         self.wake_entries = 0
 
     def wake_with(self, wake: Callable[[], None]) -> None:
-        """Replaces what is called to have the buffer written soon."""
+        """Replaces the callback that requests a flush."""
         self._wake = wake
 
     def on_buffer_full(self) -> None:
@@ -102,7 +102,7 @@ class Recorder:
         elif len(self.buffer) > INLINE_ENTRIES:
             self.drain()
         elif self.wake_entries == WAKE_ENTRIES:
-            # Once for each filling: waking costs more than appending does.
+            # Wake only once per flush, because waking costs more than appending.
             self.wake_entries = INLINE_ENTRIES
             self._wake()
 
@@ -113,7 +113,7 @@ class Recorder:
             self.on_buffer_full()
 
     def record_now(self, kind: str, **fields: object) -> Optional[int]:
-        """Writes a record, after all that came before it; its sequence, or None: the disk refused."""
+        """Flushes the buffer and writes a record. Returns its sequence number, or None if the write failed."""
         if self.wake_entries == 0:
             self.on_buffer_full()
         line = (f'"k":"{kind}",' + text_of(fields)[1:-1], 0)
@@ -124,7 +124,7 @@ class Recorder:
             return None if self._waiting else self.journal.sequence
 
     def set_step(self, key: str, step: int) -> None:
-        """The default step that the next point of `key` gets."""
+        """Sets the default step of the next point of `key`."""
         with self._lock:
             self._steps[key] = step
 
@@ -135,7 +135,7 @@ class Recorder:
             return dict(self._steps)
 
     def drain(self) -> bool:
-        """Moves everything buffered to the journal; False: the disk refused and it waits."""
+        """Writes the buffer to the journal. Returns False if the write failed and records are still pending."""
         with self._lock:
             self._encode()
             self._write()
@@ -161,7 +161,7 @@ class Recorder:
         buffer = self.buffer
         self.wake_entries = WAKE_ENTRIES
         keys: dict[str, int] = {}
-        # Key index, step, time and value of each point, one behind the other.
+        # A flat list with four items per point: key index, step, time and value.
         points: list[object] = []
         steps = self._steps
         add = points.extend
@@ -188,7 +188,7 @@ class Recorder:
             else:
                 kind, rest = entry
                 if kind == "progress":
-                    # Only the newest tells anything.
+                    # Only the latest progress record matters.
                     self._progress = rest
                     continue
                 self._put_points(keys, points)
@@ -200,8 +200,8 @@ class Recorder:
 
     def _put_points(self, keys: dict[str, int], points: list[object]) -> None:
         if points:
-            # One formatting of all is the fastest there is, and this runs beside training, in the same
-            # interpreter. Python spells finite floats as JSON does.
+            # A single `%` operation is the fastest encoding, which matters because it competes with training for the
+            # GIL. Python formats finite floats as valid JSON.
             count = len(points) // 4
             written = ("[%s,%s,%s,%s]," * count)[:-1] % tuple(points)
             self._waiting.append((f'"k":"points","keys":{text_of(list(keys))},"points":[{written}]', count))
@@ -222,7 +222,7 @@ class Recorder:
                     "points in memory and trying again; free some space"
                 )
             while self._waiting_points > MAX_PENDING_POINTS:
-                # The newest go, so that what is kept has no gap.
+                # Drop the newest points, so that the remaining series has no gap.
                 for index in range(len(self._waiting) - 1, -1, -1):
                     count = self._waiting[index][1]
                     if count:
@@ -239,7 +239,7 @@ class Recorder:
 
 
 def clean_key(key: object) -> str:
-    """A name as the store takes it: printable, not empty, at most 250 bytes."""
+    """Normalizes a name for the server: printable, not empty, and at most 250 bytes."""
     text = key if isinstance(key, str) else str(key)
     if text.isprintable() and 0 < len(text) <= 62:
         return text
@@ -248,7 +248,7 @@ def clean_key(key: object) -> str:
 
 
 def batches(fields: dict[str, Any]) -> list[dict[str, Any]]:
-    """Parts of a mapping that each fit well into one record."""
+    """Splits a mapping into chunks that each fit in one record."""
     names = list(fields)
     return [
         {name: fields[name] for name in names[at : at + RECORD_FIELDS]} for at in range(0, len(names), RECORD_FIELDS)
@@ -256,7 +256,7 @@ def batches(fields: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def clean_step(step: object) -> Optional[int]:
-    """A step as the journal wants it, None where it is not a whole number."""
+    """Converts a step to a 64-bit integer, or returns None if that is impossible."""
     try:
         number: int = int(step)  # type: ignore[call-overload]
     except (TypeError, ValueError, OverflowError):
@@ -265,7 +265,7 @@ def clean_step(step: object) -> Optional[int]:
 
 
 def clean_metrics(metrics: Mapping[Any, Any]) -> dict[str, float]:
-    """The numbers among the metrics; what is none is said once for each key, and left out."""
+    """Converts metric values to floats. Skips non-numeric values with one warning per key."""
     numbers: dict[str, float] = {}
     for key, value in metrics.items():
         name = key if isinstance(key, str) else str(key)
@@ -291,7 +291,7 @@ def _not_a_number(key: str, value: object) -> None:
 
 
 def clean_param(value: object) -> object:
-    """A parameter as a JSON scalar: other values are kept as their text."""
+    """Converts a parameter to a JSON scalar. Other types become strings."""
     text: object
     if value is None or isinstance(value, (bool, str)):
         text = value
@@ -307,5 +307,5 @@ def clean_param(value: object) -> object:
 
 
 def clean_text(text: str) -> str:
-    """Text of bounded length."""
+    """Truncates text to `TEXT_CHARACTERS`."""
     return text if len(text) <= TEXT_CHARACTERS else text[: TEXT_CHARACTERS - 3] + "..."

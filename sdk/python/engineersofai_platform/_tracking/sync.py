@@ -1,4 +1,4 @@
-"""Sends what ended processes left in the spool: `python -m engineersofai_platform sync`."""
+"""`python -m engineersofai_platform sync`: uploads the journals left in the spool."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Optional
 
-# Exit codes, as those of the command line.
+# The same exit codes as the `platform` CLI.
 DONE, FAILED, UNAUTHENTICATED, UNAVAILABLE = 0, 1, 3, 6
 
 DIED = "the process ended without closing the run"
 
 
 def sync(spool: str) -> int:
-    """Sends everything in the spool and says what it did; an exit code."""
+    """Uploads all journals in the spool, prints a summary and returns the exit code."""
     uploaders = [Uploader(folder) for folder in writers(spool)]
     if not uploaders:
         print(f"nothing to send in {spool}")
@@ -45,7 +45,7 @@ def sync(spool: str) -> int:
             except Rejected as rejection:
                 if rejection.status == 401:
                     raise
-                # The other runs of the spool may fare better.
+                # The server may still accept the other runs.
                 notify(f"run {uploader.run}: {server.url} rejected its records ({rejection.message})")
                 rejected += 1
                 ended = False
@@ -68,7 +68,7 @@ def sync(spool: str) -> int:
 
 
 def writers(spool: str) -> list[str]:
-    """Folders of writers, oldest first."""
+    """Returns the journal folders in the spool, oldest first."""
     found = []
     try:
         runs = os.listdir(spool)
@@ -86,8 +86,10 @@ def writers(spool: str) -> list[str]:
 
 
 def end_if_dead(folder: str) -> bool:
-    """Whether the writer appends nothing more. One whose process died is ended here: a torn last
-    line is cut off, and a run it opened but never closed is closed as failed."""
+    """Returns whether the journal is closed, and closes it if its writer has died.
+
+    That removes a partial last line, and marks a run that was left open as failed.
+    """
     marker = os.path.join(folder, "closed")
     if os.path.exists(marker):
         return True
@@ -102,7 +104,7 @@ def end_if_dead(folder: str) -> bool:
             try:
                 fcntl.flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             except OSError:
-                # Its process lives and goes on by itself.
+                # The writer is alive and still holds the lock.
                 return False
             written_us = os.fstat(file.fileno()).st_mtime_ns // 1000
             content = file.read()
@@ -110,7 +112,7 @@ def end_if_dead(folder: str) -> bool:
             last = _unclosed(folder, segments)
             if last is not None:
                 file.seek(0, os.SEEK_END)
-                # It lived at least until it last wrote.
+                # The last write is the best estimate of the end time.
                 record = {"s": last + 1, "k": "close", "status": "failed", "error": DIED, "ended_us": written_us}
                 file.write(json.dumps(record, separators=(",", ":")).encode() + b"\n")
             file.flush()
@@ -122,19 +124,19 @@ def end_if_dead(folder: str) -> bool:
 
 
 def _unclosed(folder: str, segments: list[int]) -> Optional[int]:
-    """The last sequence when this writer opened the run, never closed it, and nobody resumed it."""
+    """Returns the last sequence number if this writer left its run open and no other writer resumed it."""
     last, opened, closed = 0, False, False
     for number in segments:
         with open(os.path.join(folder, segment_name(number)), "rb") as file:
             for line in file:
                 if not line.endswith(b"\n"):
                     break
-                # One that cannot be read is the sender's to tell of.
+                # The uploader reports unreadable lines.
                 last, kind = parse(line) or (last, None)
                 opened = opened or kind == "open"
                 closed = closed or kind == "close"
     if segments[0] != 1:
-        # Its first segment has been delivered and deleted, and with it the record of opening.
+        # The first segment, with the `open` record, was already uploaded and deleted.
         opened = True
     run_folder = os.path.dirname(folder)
     others = [name for name in os.listdir(run_folder) if name.startswith("w-") and name != os.path.basename(folder)]

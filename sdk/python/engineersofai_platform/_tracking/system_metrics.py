@@ -30,7 +30,7 @@ def configure_agent(seconds: float) -> None:
 
 
 class System:
-    """Reads what this process and its descendants use."""
+    """Samples the resource usage of this process and its descendants."""
 
     def __init__(self) -> None:
         self._is_enabled = not _settings.agent_sends()
@@ -136,7 +136,7 @@ class Devices:
 
     @staticmethod
     def _visible_ids() -> Optional[list[str]]:
-        """Ids of real devices in the order this process sees them; None: every device there is."""
+        """Returns the ids of the visible physical devices in order, or None if all are visible."""
         text = os.environ.get("PLATFORM_DEVICES")
         if text:
             import json
@@ -168,7 +168,7 @@ class Devices:
                 self._handles.append((position, handle))
 
     def sample(self, prefix: str) -> dict[str, float]:
-        """Utilisation and memory of each device; what a device cannot say is left out."""
+        """Returns the utilization and memory of each device. Omits unsupported readings."""
         metrics: dict[str, float] = {}
         if not self._handles:
             return metrics

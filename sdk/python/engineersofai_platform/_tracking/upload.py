@@ -1,7 +1,7 @@
-"""Sends what one writer's journal holds, in order, each record once.
+"""Uploads one writer's journal in order, each record exactly once.
 
-The same code runs in the SDK's background sender and in `sync`: it knows a folder and a client, and
-keeps its place in the `watermark` file, so that any number of processes may take over from another.
+The background sender and `sync` both use this. The last acknowledged sequence number is stored in the `watermark` file,
+so any process can resume the upload.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# The contract allows 4 MiB a call; smaller ones keep each answer quick.
+# The API allows 4 MiB per request. Smaller batches get faster responses.
 BATCH_BYTES = 2 * 1024 * 1024
-# The store takes no longer record.
+# The server's size limit for one record.
 MAX_LINE_BYTES = 4 * 1024 * 1024
-# A jump in the numbers past this is a damaged number, not lost records: no process logs so many.
+# A larger jump in sequence numbers means corruption, because no process logs that many records.
 MAX_GAP = 1 << 32
 _HEAD = re.compile(rb'\{"s":([1-9]\d{0,18}),"k":"(\w+)"')
 _SEGMENT = re.compile(r"\d{8}\.ndjson")
 
 
 class Uploader:
-    """The delivery of one writer's records."""
+    """The upload state of one writer's journal."""
 
     def __init__(self, folder: str) -> None:
         self.folder = folder
@@ -53,7 +53,7 @@ class Uploader:
             return 0
 
     def segments(self) -> list[int]:
-        """Numbers of the segments that are there."""
+        """Returns the numbers of the existing segment files, sorted."""
         try:
             names = os.listdir(self.folder)
         except OSError:
@@ -61,9 +61,9 @@ class Uploader:
         return sorted(int(name[:8]) for name in names if _SEGMENT.fullmatch(name))
 
     def _read(self) -> list[tuple[int, str, bytes]]:
-        """The next whole lines above the watermark, moving the place in the segments with them."""
+        """Reads the next complete lines above the watermark, and advances the read position."""
         while True:
-            # Asked first: what is read after this is then all there will be.
+            # Check the marker before reading: if it exists, no more data can follow.
             ended = os.path.exists(os.path.join(self.folder, "closed"))
             segments = self.segments()
             path = os.path.join(self.folder, f"{self._segment:08d}.ndjson")
@@ -91,10 +91,12 @@ class Uploader:
     def _validate_lines(
         self, path: str, content: bytes, offset: int, ended: bool
     ) -> tuple[list[tuple[int, str, bytes]], int]:
-        """The lines that the store takes or answers, in order and without a gap: what it can never take
-        would hold up every good line behind it for ever (docs/reference/journal.md). And how many bytes
-        were judged: a number that jumps waits, with all behind it, for the next one, while there may
-        come one."""
+        """Returns a gapless sequence of valid lines, and the number of bytes consumed.
+
+        Invalid lines are skipped or replaced by `lost` records, because they would block all later lines
+        (docs/reference/journal.md). A line whose sequence number jumps is not consumed until the next line arrives or
+        the journal is closed.
+        """
         numbered = []
         begin, consumed = offset, len(content)
         for line in content.split(b"\n"):
@@ -111,7 +113,7 @@ class Uploader:
             if sequence <= reached:
                 continue
             if sequence > reached + 1:
-                # A number that the lines behind it do not go on from is itself what is damaged.
+                # If the next line does not continue from this sequence number, the number itself is corrupt.
                 later = next((after[0] for _, _, after in numbered[at + 1 :] if after is not None), None)
                 if later is None:
                     later = self._next_sequence(begin + len(content))
@@ -133,7 +135,7 @@ class Uploader:
         return lines, consumed
 
     def _next_sequence(self, offset: int) -> Optional[int]:
-        """The first sequence from a place in this segment on."""
+        """Returns the first sequence number after `offset` in the current segment, or in a later segment."""
         for number in self.segments():
             if number < self._segment:
                 continue
@@ -150,7 +152,7 @@ class Uploader:
         return None
 
     def _report_skipped(self, path: str, position: int, explanation: str) -> None:
-        """Once for each line, however often it is read again."""
+        """Reports a skipped line once, even if it is read again."""
         if (path, position) not in self._reported_lines:
             self._reported_lines.add((path, position))
             self.rejected += 1
@@ -161,7 +163,7 @@ class Uploader:
         self._segment, self._offset, self._reached = (segments[0] if segments else 1), 0, 0
 
     def step(self, client: Client) -> bool:
-        """Sends one batch; False: nothing was left. Raises Unreachable or Refused."""
+        """Sends one batch, or returns False if none is left. Raises Unreachable or Rejected."""
         position = (self._segment, self._offset, self._reached)
         lines = self._read()
         if not lines:
@@ -195,7 +197,7 @@ class Uploader:
         return True
 
     def _after_conflict(self, rejection: Rejected) -> bool:
-        """The store holds less than we believed: start again from what it names."""
+        """Rewinds to the server's watermark, which is lower than the local one."""
         self._conflicts += 1
         named = rejection.body.get("watermark")
         if not isinstance(named, int):
@@ -208,7 +210,7 @@ class Uploader:
         return True
 
     def _upload(self, client: Client, line: bytes) -> Optional[str]:
-        """Sends the bytes that a record refers to; what is wrong with those that are never taken."""
+        """Uploads the files that a record refers to. Returns the reason if one is permanently rejected."""
         for entry in _files(line):
             address = entry.get("sha256")
             if not isinstance(address, str) or not re.fullmatch(r"[0-9a-f]{64}", address):
@@ -223,7 +225,7 @@ class Uploader:
             except Rejected as rejection:
                 if rejection.status in (401, 403):
                     raise
-                # A record of what is lost stands in its place, and must not block those behind it.
+                # The caller substitutes a `lost` record, so that later records are not blocked.
                 return f"the upload of {entry.get('path')!r} was rejected: {rejection.message}"
             except FileNotFoundError:
                 notify(f"run {self.run}: the file {entry.get('path')!r} is no longer in the spool")
@@ -246,12 +248,12 @@ class Uploader:
                 if found:
                     self.results[sequence] = found
                     results.append(found)
-        # Answers first: should we die in between, they are asked for again with the same lines.
+        # Save the results before the watermark. After a crash in between, the same lines are sent again.
         if results:
             with open(os.path.join(self.folder, "results.ndjson"), "a", encoding="utf-8") as file:
                 file.write("".join(json.dumps(result, separators=(",", ":")) + "\n" for result in results))
         if reached < lines[-1][0]:
-            # The rest was not taken, for whatever reason of the store: it is sent again.
+            # The server accepted only part of the batch, so send the rest again.
             self._rewind()
         self.sent += sum(1 for sequence, _, _ in lines if sequence <= reached)
         self.watermark = max(self.watermark, reached)
@@ -259,11 +261,11 @@ class Uploader:
             self._save_watermark()
             self._delete_uploaded(lines)
         except OSError:
-            # A full disk here only means that these lines are sent again some day, and skipped.
+            # On a full disk these lines are sent again later, and the server ignores the duplicates.
             pass
 
     def _version_of(self, client: Client, sequence: int, line: bytes) -> Optional[dict[str, Any]]:
-        """Asks for the version when the answer that carried it was lost on its way."""
+        """Looks up a model's version number after the response that contained it was lost."""
         record = _record(line)
         manifest = record.get("manifest")
         identity = manifest.get("id") if isinstance(manifest, dict) else None
@@ -284,7 +286,7 @@ class Uploader:
         os.replace(temporary, path)
 
     def _delete_uploaded(self, lines: list[tuple[int, str, bytes]]) -> None:
-        """Deletes what is delivered: files these lines referred to, and segments behind the place."""
+        """Deletes the files and segments that have been uploaded."""
         for sequence, kind, line in lines:
             if kind in ("artifact", "model") and sequence <= self.watermark:
                 for entry in _files(line):
@@ -308,7 +310,7 @@ class Uploader:
 
 
 def parse(line: bytes) -> Optional[tuple[int, str]]:
-    """Sequence and kind; none where there is no sequence that the store could answer."""
+    """Returns a line's sequence number and kind, or None if it has no valid sequence number."""
     head = _HEAD.match(line)
     if head:
         return int(head.group(1)), head.group(2).decode()
@@ -328,14 +330,14 @@ def _record(line: bytes) -> dict[str, Any]:
 
 
 def _files(line: bytes) -> list[dict[str, Any]]:
-    """What a record says of the bytes it refers to."""
+    """Returns the file entries of an artifact or model record."""
     record = _record(line)
     files = record.get("files") if record.get("k") == "model" else [record]
     return [entry for entry in files if isinstance(entry, dict)] if isinstance(files, list) else []
 
 
 def _lost(first: int, through: int, explanation: str) -> bytes:
-    """The record that stands for those from `first` to `through`."""
+    """Builds a `lost` record that replaces the records from `first` to `through`."""
     record = {"s": first, "through": through, "k": "lost", "why": explanation}
     return json.dumps(record, separators=(",", ":")).encode()
 

@@ -1,4 +1,4 @@
-"""The program of a pipeline's own run, which `platform pipelines run` submits."""
+"""Entry point of a pipeline's own run, which `platform pipelines run` submits."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .parameters import command_line
 
 
 def main() -> None:
-    """Calls the pipeline that is named. Without a name it runs the script, and then the pipeline if the script has not."""
+    """Calls the named pipeline. Without a name, runs the script and then its pipeline, unless the script did."""
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform.pipelines", allow_abbrev=False)
     parser.add_argument("--name")
     parser.add_argument("--fresh", action="store_true")
@@ -26,7 +26,7 @@ def main() -> None:
     command_line.is_fresh = args.fresh
     command_line.parameters = dict(pair.split("=", 1) for pair in args.param)
     if (_settings.platform_run() or "").startswith("run-"):
-        # Before the script can write into the folder.
+        # Hash the project before the script can write to it.
         states.manifest()
     module = script.as_main(args.script, args.arguments)
     if args.name:

@@ -1,4 +1,4 @@
-"""The program of the run by which a schedule checks its data: it records the fingerprint as a tag."""
+"""Entry point of a schedule's data check. Records the data's fingerprint as a run tag."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from . import script
 from .caching.fingerprints import digest, fingerprint, shown
 from .values import Encoder, text_of
 
-# `FINGERPRINT_TAG` of the coordinator.
+# Must match `FINGERPRINT_TAG` in the coordinator.
 TAG = "data.fingerprint"
 
 
@@ -27,7 +27,7 @@ def of_function(path: str, name: str) -> str:
 
 
 class _AsText(Encoder):
-    """Rows of databases and their decimals are known by their text. That of a table leaves out most rows."""
+    """Encodes objects such as database rows by `repr`. Tables are written in full, since `repr` omits rows."""
 
     def store(self, value: object) -> str:
         if hasattr(value, "to_csv"):

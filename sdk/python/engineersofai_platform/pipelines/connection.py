@@ -1,4 +1,4 @@
-"""The API as a pipeline uses it: each request is repeated until it is answered, for a leader may die at any time."""
+"""The API client of a pipeline. Requests are retried, because the leader may fail over at any time."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-# A coordinator that is away for longer has let the run's lease end anyway; this bounds a store that stays down.
+# Bounds retries while the tracking store is down. A coordinator outage this long ends the run's lease anyway.
 TIMEOUT_SECONDS = 3600.0
 FIRST_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.1, 5.0
 
 
 class ApiError(PlatformError):
-    """The platform has said no."""
+    """The platform rejected a request."""
 
     def __init__(self, rejected: transport.Rejected) -> None:
         super().__init__(rejected.with_allowed())
@@ -39,7 +39,7 @@ class ApiError(PlatformError):
 
 
 class Connection:
-    """One connection for each thread, and a folder for files on their way."""
+    """One connection per thread, and a temporary folder for uploads and downloads."""
 
     def __init__(self) -> None:
         server = _settings.server()
@@ -69,11 +69,11 @@ class Connection:
                 pause = min(2 * pause, MAX_PAUSE_SECONDS)
 
     def get(self, path: str) -> dict[str, Any]:
-        """What is at a path."""
+        """Sends a GET request and returns the JSON response."""
         return self._with_retries(lambda client: client.expect("GET", path))
 
     def find(self, path: str) -> Optional[dict[str, Any]]:
-        """The same; None if there is nothing."""
+        """Like `get`, but returns None on 404."""
         try:
             return self.get(path)
         except ApiError as rejection:
@@ -82,12 +82,12 @@ class Connection:
             return None
 
     def post(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
-        """Makes a change once, however often it has to be sent."""
+        """Sends a POST request. All retries share one idempotency key."""
         content, key = json.dumps(body).encode(), os.urandom(16).hex()
         return self._with_retries(lambda client: client.expect("POST", path, content, key=key))
 
     def upload(self, folder: str, sha256: str) -> None:
-        """Stores the file of this name, unless the platform has it."""
+        """Uploads the file `folder/sha256`, unless the platform already has it."""
 
         def put(client: transport.Client) -> None:
             if client.call("HEAD", f"/v1/blobs/{sha256}")[0] != 200:
@@ -121,7 +121,7 @@ class Connection:
         return path
 
     def _stored(self, run: str) -> tuple[dict[str, Any], dict[str, Any]]:
-        """The tracked run, and the files of its result by name. There are none unless all are stored."""
+        """Returns the tracked run and its result files by name. A partly uploaded result has no files."""
         tracked = self.find(f"/v1/tracking/{run}") or {}
         folder, _, count = tracked.get("tags", {}).get(RESULT_TAG, "").partition(":")
         own = [item for item in tracked.get("artifacts", []) if item["path"].startswith(folder + "/")]
@@ -133,7 +133,7 @@ class Connection:
         return Decoder(self.fetch).document(stored["sha256"]) if stored else None
 
     def result(self, run: str, cached: bool, resources: dict[str, Any]) -> Optional[StoredResult]:
-        """The result of a run that has succeeded; None unless all of it is stored."""
+        """Returns the result of a successful run, or None if it is not completely stored."""
         tracked, stored = self._stored(run)
         stored.pop(DEPENDENCIES, None)
         document = stored.get(DOCUMENT)

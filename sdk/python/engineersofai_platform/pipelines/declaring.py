@@ -1,4 +1,4 @@
-"""`@step` and `@pipeline`."""
+"""The `@step` and `@pipeline` decorators."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def step(
 
     Resources are `gpus`, `gpu_memory`, `gpu_model`, `cpus`, `memory`, `shm_size`, `pool`, `image`, `requirements`,
     `time_limit`, `retries` and `tags`. With `cache=False` it runs every time. Arguments in `by_name` are not read even
-    if they name a file or URL. `at_most` limits how many runs of one `map` are under way.
+    if they name a file or URL. `at_most` limits the concurrent runs of one `map`.
     """
     requested = options.resources(resources)
 
@@ -41,7 +41,7 @@ class Pipeline(PipelineDefinition):
     """A callable pipeline, which chooses the driver that runs it."""
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Runs the pipeline: in this run of the platform, as a new run of it, or without one in this process."""
+        """Runs the pipeline in the current platform run, or submits it. Without a server, runs it locally."""
         script.stop_if_defining()
         called.add(self.name)
         if _process.pipeline is not None:
@@ -69,7 +69,7 @@ class Pipeline(PipelineDefinition):
 
 
 def pipeline(function: Optional[Callable[..., Any]] = None, *, tags: Optional[Mapping[str, Any]] = None) -> Any:
-    """Makes a function a pipeline: `@pipeline`, or with the cost tags of all its runs `@pipeline(tags={"team": "a"})`."""
+    """Makes a function a pipeline. `@pipeline(tags={"team": "a"})` sets the cost tags of all its runs."""
     try:
         cleaned = options.tags_of({} if tags is None else tags)
     except ValueError as wanted:

@@ -21,7 +21,7 @@ called: set[str] = set()
 
 
 class Step:
-    """A function that a pipeline runs as a run of its own. Outside a pipeline it is the plain function."""
+    """A function that a pipeline executes as a separate run. Outside a pipeline it is called directly."""
 
     def __init__(
         self,
@@ -50,13 +50,13 @@ class Step:
         return self._function
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """In a pipeline: runs the step, waits for it, and gives its `Result`."""
+        """In a pipeline: runs the step, waits for it, and returns its `Result`."""
         return self._run([(args, kwargs)], 1)[0]
 
     def map(self, *args: Any, **kwargs: Any) -> list[Any]:
         """One run for each item of the arguments that are lists, ranges or generators. All runs get the other arguments.
 
-        Several lists go in step, as with `zip`. To give every run a whole list, make it a tuple.
+        Several lists are combined as with `zip`. To pass an entire list to every run, make it a tuple.
         """
         lists = {index: list(value) for index, value in [*enumerate(args), *kwargs.items()] if _is_mapped(value)}
         lengths = sorted({len(items) for items in lists.values()})

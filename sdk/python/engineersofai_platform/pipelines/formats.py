@@ -1,6 +1,6 @@
-"""How each kind of value is written to one file, and read again as the same kind.
+"""Serializes step values to files, preserving their types.
 
-Nothing is imported that the value's own module has not imported already, except the writer of Parquet.
+Imports only modules that the value's own library has loaded, and the Parquet writer.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from typing import Any, NamedTuple
 
     class Format(NamedTuple):
-        """The ending of its files, whether it fits a value, how that is written and read, and whether reading runs code."""
+        """A serialization format. `fits` tests whether it supports a value; `runs_code` marks unsafe reading."""
 
         extension: str
         fits: Callable[[Any], bool]
@@ -30,12 +30,12 @@ else:
 
     Format = namedtuple("Format", "extension fits write read runs_code")
 
-# What `save_pretrained` leaves out.
+# File for the state that `save_pretrained` does not save.
 _STATE = "platform_state.json"
 
 
 def _is(module: str, *names: str) -> Callable[[Any], bool]:
-    """A test for classes of a module, which cannot have instances unless it is loaded."""
+    """Returns an `isinstance` predicate that does not import the module."""
 
     def fits(value: Any) -> bool:
         return any(isinstance(value, getattr(sys.modules.get(module), name, ())) for name in names)
@@ -48,7 +48,7 @@ def _is_exactly(module: str, *names: str) -> Callable[[Any], bool]:
 
 
 def _is_plain_table(value: Any) -> bool:
-    """Whether Parquet gives this DataFrame back as it is. Columns of lists, for one, would come back as arrays."""
+    """Whether the DataFrame survives a Parquet round trip. List columns, for example, come back as arrays."""
     if not _is_exactly("pandas", "DataFrame")(value) or value.attrs or getattr(value.index, "freq", None) is not None:
         return False
     import importlib.util
@@ -163,7 +163,7 @@ def _read_pickle(path: str, kind: Any) -> Any:
         return pickle.load(file)
 
 
-# The first that fits and can write the value is taken.
+# In order of preference. The first format that can write a value is used.
 FORMATS = {
     "bytes": Format("bin", lambda value: type(value) is bytes, _write_bytes, _read_bytes, False),
     "pandas": Format(
@@ -244,7 +244,7 @@ def _is_state_dict(value: Any) -> bool:
 
 
 def write(value: Any, folder: str) -> tuple[str, dict[str, str]]:
-    """Writes a value into an empty folder. Gives the file, and what `read` needs to know."""
+    """Writes a value into an empty folder. Returns the file's path and the metadata for `read`."""
     failure = None
     for name, format in FORMATS.items():
         if format.fits(value):
@@ -265,13 +265,13 @@ def write(value: Any, folder: str) -> tuple[str, dict[str, str]]:
 
 
 def read(path: str, metadata: dict[str, Any]) -> Any:
-    """The value in a file."""
+    """Reads a value that `write` stored."""
     module, _, name = metadata.get("class", "").partition(":")
     return FORMATS[metadata["format"]].read(path, getattr(_of(module), name) if module else None)
 
 
 def pack(folder: str, path: str) -> None:
-    """Writes a folder as a tar file whose bytes depend on its content alone."""
+    """Writes a folder as a reproducible tar file."""
     import tarfile
 
     def plain(entry: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -285,14 +285,14 @@ def pack(folder: str, path: str) -> None:
 
 
 def _named_path(path: str, name: str) -> str:
-    """Where the content of a stored file appears under a name."""
+    """Returns the path at which a stored file is made available as `name`."""
     os.makedirs(path + ".d", exist_ok=True)
     name = os.path.basename(name)
     return os.path.join(path + ".d", name if name.strip(".") else "value")
 
 
 def named(path: str, name: str) -> str:
-    """A stored file under its own name: programs judge files by their endings."""
+    """Links a stored file under its original name, because programs rely on file extensions."""
     location = _named_path(path, name)
     if not os.path.exists(location):
         os.link(path, location)
@@ -300,7 +300,7 @@ def named(path: str, name: str) -> str:
 
 
 def unpacked(path: str, name: str) -> str:
-    """The folder that `pack` has written."""
+    """Extracts an archive from `pack`, and returns the folder."""
     import tarfile
 
     location = _named_path(path, name)
@@ -310,7 +310,7 @@ def unpacked(path: str, name: str) -> str:
                 is_within = not os.path.isabs(entry.name) and ".." not in entry.name.split("/")
                 if not is_within or not (entry.isfile() or entry.isdir()):
                     raise PlatformError(f"the stored folder {name!r} has an unsafe entry: {entry.name!r}")
-            # Pythons without filters get the same by the check above.
+            # On Python versions without extraction filters, the check above gives the same protection.
             filtered: dict[str, Any] = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
             archive.extractall(location, **filtered)
     return location

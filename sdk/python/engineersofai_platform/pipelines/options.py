@@ -1,4 +1,4 @@
-"""What `@step(...)` may ask for, in the units of the API."""
+"""Validates the options of `@step(...)`, and converts them to the API's units."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def _text(value: Any) -> str:
 
 
 def tags_of(value: Any) -> dict[str, str]:
-    """Cost tags as text."""
+    """Converts cost tags to strings."""
     if not hasattr(value, "items"):
         raise ValueError('a mapping such as {"team": "nlp"}')
     return {str(key): str(item) for key, item in value.items()}

@@ -23,7 +23,7 @@ _BOOLEANS = {
     **dict.fromkeys(("true", "yes", "on", "y", "t", "1"), True),
     **dict.fromkeys(("false", "no", "off", "n", "f", "0"), False),
 }
-# How text that is not JSON is read for each type, and what is allowed.
+# For each type: the parser for non-JSON text, and a description of the valid values.
 _READERS: dict[str, tuple[Callable[[str], Any], str]] = {
     "bool": (lambda text: _BOOLEANS[text.strip().lower()], "true or false, yes or no, on or off, 1 or 0"),
     "int": (int, "an integer"),
@@ -45,7 +45,7 @@ def _literal(text: str, *kinds: type) -> Any:
 
 
 def _types(parameter: inspect.Parameter) -> list[str]:
-    """Lower-case names of the allowed types. Annotations are read as text, which is all that postponed ones are."""
+    """Returns the allowed type names in lower case. Parses annotations as text, to support postponed ones."""
     given = type(parameter.default) if parameter.annotation is parameter.empty else parameter.annotation
     text = given.__name__ if type(given) is type else re.sub(r"\w+\.", "", str(given))
     text = re.sub(r"^Union\[(.*)\]$", r"\1", re.sub(r"^Optional\[(.*)\]$", r"\1, None", text))
@@ -99,7 +99,7 @@ def unparse(value: Any, parameter: inspect.Parameter) -> str:
 
 
 class CommandLine:
-    """What `platform pipelines run` has said."""
+    """The options passed by `platform pipelines run`."""
 
     def __init__(self) -> None:
         self.is_fresh = False

@@ -1,4 +1,4 @@
-"""`result.register(...)`: a step, so that the pipeline's own run never holds a model."""
+"""Implements `result.register(...)` as a step, so that the pipeline's own run never loads a model."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# A large model has its version when its files are uploaded.
+# A model gets its version only after its files are uploaded, which can take long.
 VERSION_SECONDS = 3600.0
-# What is needed to load the model again. A GPU is not.
+# Resources inherited from the training step in order to load the model. GPUs are not needed.
 _SAME_AS_IN_TRAINING = ("image", "requirements_path", "memory_mib", "pool", "tags")
 
 
@@ -35,7 +35,7 @@ def register(
 
 
 def registered(result: Any, name: str, options: dict[str, Any], resources: dict[str, Any]) -> ModelVersion:
-    """Runs that step for a result."""
+    """Runs the `register` step for a result."""
     _models.check_name(name)
     if _process.pipeline is None:
         raise PlatformError(

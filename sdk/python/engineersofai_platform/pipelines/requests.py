@@ -1,4 +1,4 @@
-"""From a call of a step to the request for its run: the inputs, and the key by which an equal call is recognised."""
+"""Builds the API request for a step call, with its inputs and its cache key."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from .connection import Connection
     from .definitions import Step
 
-# Longer arguments travel as a file. The command of a run is in the replicated state.
+# Longer arguments are passed as a file, because a run's command is stored in the replicated state.
 MAX_INLINE_CALL_BYTES = 2048
-# What the server takes: data sources of a step, and bytes of a run's name.
+# Server limits on a step's data sources and on the length of a run name.
 MAX_SOURCES, MAX_NAME_BYTES = 100, 128
 # Resources that may change what a step computes. The server adds the image.
 _IN_KEY = ("gpus", "gpu_share_milli")
@@ -75,7 +75,7 @@ def _may_be_stored(value: Any) -> bool:
 
 
 class Requests:
-    """Makes the requests for the calls of one `map`. What they share is encoded and looked at once."""
+    """Builds the requests for one `map`. Shared arguments are encoded and fingerprinted once."""
 
     def __init__(self, step: Step, of_code: code.Code, packages: str, connection: Connection) -> None:
         self._step = step
@@ -158,7 +158,7 @@ def _command(step: Step, call: str) -> list[str]:
 
 
 def _run_name(function: str, arguments: dict[str, Any]) -> str:
-    """The function with the arguments that can be read at a glance: `train(lr=0.1)`."""
+    """Builds a run name from the function and its short arguments, such as `train(lr=0.1)`."""
     shown = []
     for name, value in arguments.items():
         text = fingerprints.shown(value) if isinstance(value, str) else None

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 
 class StepFailed(PlatformError):
-    """A step has failed. Where possible it is of the class of the step's own exception, too."""
+    """A step failed. Where possible, this is also an instance of the exception class that the step raised."""
 
-    # Id of the step's run, and the traceback there. Without one the run ended otherwise, as by its time limit.
+    # The step's run id and traceback. The traceback is empty if no exception was raised, as after a timeout.
     run = ""
     traceback = ""
 
@@ -27,14 +27,14 @@ class StepFailed(PlatformError):
 
 
 def failure(message: str, run: str, traceback: str, kind: Any) -> StepFailed:
-    """The exception for a step that has raised one of class `kind`, so that `except ValueError` works as without runs."""
+    """Builds a `StepFailed` that also inherits from `kind`, so that `except ValueError` works across runs."""
     error: StepFailed = StepFailed()
     if isinstance(kind, type) and issubclass(kind, Exception) and not issubclass(StepFailed, kind):
         try:
             both: Any = type(f"StepFailed({kind.__name__})", (StepFailed, kind), {})
             error = both.__new__(both)
         except TypeError:
-            # The class cannot be derived from, or wants arguments.
+            # The class cannot be subclassed, or requires arguments.
             pass
     error.args = (f"{message}\n\n{traceback}".rstrip(),)
     error.run, error.traceback = run, traceback
@@ -42,7 +42,7 @@ def failure(message: str, run: str, traceback: str, kind: Any) -> StepFailed:
 
 
 def class_named(name: str) -> Any:
-    """The class `module:name`, if its module is loaded here. Nobody can catch one that is not."""
+    """Resolves `module:name` without importing. The pipeline cannot catch a class that it has not imported."""
     module, _, name = name.partition(":")
     return getattr(sys.modules.get(module), name, None)
 
@@ -53,7 +53,7 @@ def metrics_of(logged: dict[str, Any]) -> dict[str, float]:
 
 
 class Result(Reference):
-    """What a step has returned. Give it to other steps as it is: it is loaded where it is used.
+    """A reference to a step's return value. Pass it to other steps directly; it is loaded where it is used.
 
     `value` loads it here, `metrics` and `params` are what the step has logged, `run` is the id of its run, and `cached`
     says whether an earlier pipeline has computed it. Members of a tuple, list or dictionary are results, too.
@@ -98,7 +98,7 @@ class Result(Reference):
     def __eq__(self, other: object) -> bool:
         if isinstance(other, Result):
             return self is other
-        # Silently unequal, it would send the pipeline down the wrong branch.
+        # Returning False would silently send the pipeline down the wrong branch.
         raise TypeError(f"{self!r} is a reference; compare its .value")
 
     def __hash__(self) -> int:
@@ -137,7 +137,7 @@ class LocalResult(Result):
 
 
 class StoredResult(Result):
-    """A value in the platform's store. It is fetched each time that it is asked for, so that memory stays flat."""
+    """A value stored on the platform. It is loaded on every access, so that memory use stays constant."""
 
     __slots__ = ("_expression", "_fetch", "_files", "_is_in_run")
 
@@ -164,7 +164,7 @@ class StoredResult(Result):
         return Decoder(self._fetch, self._is_in_run or trusted).decode(self._expression)
 
     def _members(self) -> tuple[Any, Optional[str]]:
-        """The expressions of the members as a list or dictionary, and the run that identifies them beside their content."""
+        """Returns the encoded members as a list or dictionary, and the run id that is part of their identity."""
         expression, run = self._expression, None
         while isinstance(expression, dict) and expression.keys() & {"$file", "$part"}:
             if "$part" in expression:

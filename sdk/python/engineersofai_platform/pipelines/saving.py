@@ -1,4 +1,4 @@
-"""Keeps what a function has returned as artifacts of its run."""
+"""Stores a function's return value as artifacts of its run."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from .._runs import Run
 
-# Set after the last file of a result, to the folder of these artifacts and their number: `result:3`.
+# Set after the last file of a result. Its value is the artifact folder and the file count, such as `result:3`.
 RESULT_TAG = "step.result"
 # The class of the exception with which a step has failed, as `module:name`.
 ERROR_TAG = "step.error"
@@ -32,12 +32,12 @@ def _exists(path: str, stat: Callable[[str], object] = os.stat) -> bool:
 
 
 class ResultEncoder(Encoder):
-    """Stores the files that a result names, because the folders of a run end with it."""
+    """Also stores the files that a result refers to, because a run's folders are deleted when it ends."""
 
     def __init__(self, folder: str, started: float) -> None:
         super().__init__(folder)
         self._began = started - _CLOCK_LAG_SECONDS
-        # Whether the result names something that may change although the name does not.
+        # Whether the result contains a path or URL whose content may change.
         self.names_data = False
 
     def text(self, value: str) -> Any:
@@ -52,7 +52,7 @@ class ResultEncoder(Encoder):
         return self._content(os.fspath(value), "path") if os.path.exists(value) else super().path(value)
 
     def _is_scratch(self, path: str) -> bool:
-        """Whether this run has just written it, in a folder that does not outlive the run."""
+        """Whether this run wrote the file, in a folder that does not outlive the run."""
         import tempfile
 
         real = os.path.realpath(path)
@@ -83,15 +83,15 @@ def params_of(arguments: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def save(run: Run, value: Any, started: float, dependencies: Optional[Callable[[], dict[str, Any]]] = None) -> None:
-    """Records a result. `began` is when the function was called."""
+    """Records a result. `started` is when the function was called."""
     encoder = ResultEncoder(run._recorder.journal.files_folder, started)
     document = {"value": encoder.encode(value)}
     if value is None or encoder.names_data:
-        # What the step has made is outside the result, so that two equal results do not mean equal data.
+        # The step's real output is external, so equal results do not imply equal data. The run id keeps them distinct.
         document["run"] = run.id
     names = {encoder.in_file(document)[0]: DOCUMENT}
     if dependencies is not None:
-        # Only now, because storing the value reads the files that it names.
+        # Collect dependencies last, because storing the value reads the files that it refers to.
         names[encoder.in_file(dependencies())[0]] = DEPENDENCIES
     attempt = os.environ.get("PLATFORM_ATTEMPT", "1")
     folder = "result" if attempt == "1" else f"result-{attempt}"

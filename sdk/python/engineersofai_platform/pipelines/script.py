@@ -1,4 +1,4 @@
-"""The user's script: how its functions are defined in another process, and what the command line has said."""
+"""Loads the definitions of the user's script in another process."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any
 
-# The folder in which the run began. The script may leave it.
+# The initial working directory. The script may change directory later.
 ROOT = os.getcwd()
 
 _is_defining = False
-# A module that nobody refers to may lose its globals while its functions still run.
+# Keeps replaced `__main__` modules alive. Otherwise their globals could be cleared while their functions run.
 _replaced: list[types.ModuleType] = []
 
 
 class _Defined(BaseException):
-    """The script calls a pipeline, so all of its steps are defined."""
+    """Stops the script at its first pipeline call, when all steps are defined."""
 
 
 def stop_if_defining() -> None:
@@ -40,7 +40,7 @@ def is_main_guard(statement: ast.stmt) -> bool:
 
 
 def parsed(path: str) -> ast.Module:
-    """A file of Python, in whatever encoding it declares."""
+    """Parses a Python file in its declared encoding."""
     import ast
 
     with open(path, "rb") as file:

@@ -1,4 +1,4 @@
-"""The program of a step's run: defines the function, loads its arguments, calls it, and keeps the result.
+"""Entry point of a step's run: defines the function, loads its arguments, calls it and stores the result.
 
 It needs no network. The node has put the inputs into the project folder, and its agent uploads the result.
 """
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-# The member of a call that holds global variables. No parameter can have this name.
+# Key of the global variables in an encoded call. It cannot collide with a parameter name.
 GLOBALS = "@globals"
 
 
@@ -71,7 +71,7 @@ def _start_trace() -> Trace:
 
 
 def main(path: str, target: str, call: str, *arguments: str) -> int:
-    """Runs one step; an exit code. `arguments` are those with which the pipeline's script was started."""
+    """Runs one step and returns the exit code. `arguments` is the command line of the pipeline's script."""
     run = training_run()
     try:
         trace = _start_trace()
@@ -102,7 +102,7 @@ def main(path: str, target: str, call: str, *arguments: str) -> int:
 
 
 def _call_of(given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
-    """Positional and keyword arguments, of values by parameter. `inspect` would take as long to import as the rest."""
+    """Splits decoded parameters into positional and keyword arguments. Avoids the slow import of `inspect`."""
     args: list[Any] = []
     kwargs: dict[str, Any] = {}
     for name, value in given.items():

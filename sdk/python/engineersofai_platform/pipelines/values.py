@@ -1,4 +1,4 @@
-"""Values as they travel between runs: JSON for what is plain, in which references stand for stored files.
+"""Encodes the values passed between steps as JSON expressions. Other objects become references to stored files.
 
     {"lr": 0.1, "data": {"$stored": "9f86…", "size": 812, "format": "pandas"}}
 
@@ -20,14 +20,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any, Optional
 
-# A list or dictionary with more members that are not plain is stored as one pickle, not as a file for each.
+# A container that would need more files than this is stored as a single pickle.
 MAX_FILES = 64
 _SCALARS = (type(None), bool, int, float, str)
 _SEQUENCES: dict[type, str] = {list: "", tuple: "$tuple", set: "$set", frozenset: "$frozenset"}
 
 
 def text_of(expression: Any) -> str:
-    """JSON without blanks."""
+    """Encodes compact JSON."""
     return json.dumps(expression, separators=(",", ":"))
 
 
@@ -37,28 +37,27 @@ class Reference:
     __slots__ = ()
 
     def encoded(self, encoder: Encoder) -> Any:
-        """Its expression. Adds its files to the encoder's."""
+        """Returns the value's expression, and adds its files to `encoder`."""
         raise NotImplementedError
 
 
 class Encoder:
-    """Makes expressions of values. What is not plain goes into `folder`, named by its SHA-256."""
+    """Encodes values as JSON expressions. Other objects are written to `folder`, named by their SHA-256."""
 
     def __init__(self, folder: Optional[str]) -> None:
         self.folder = folder
         # Size of each file that the expressions refer to, by SHA-256.
         self.files: dict[str, int] = {}
-        # Ending of each file that this encoder has written.
+        # Extension of each file that this encoder has written.
         self.written: dict[str, str] = {}
         # Runs whose results the expressions refer to.
         self.needs: list[str] = []
 
     def encode(self, value: Any) -> Any:
-        """The expression for a value."""
         try:
             is_one_file = _is_container(value) and _count_files(value) > MAX_FILES
         except RecursionError:
-            # It contains itself.
+            # The value has a reference cycle.
             is_one_file = True
         return self.store(value) if is_one_file else self._encode(value)
 
@@ -86,22 +85,21 @@ class Encoder:
         return self.store(value)
 
     def text(self, value: str) -> Any:
-        """The expression for a text. Each run has the project in another folder, so paths into it become relative."""
+        """Encodes a string. Paths in the project become relative, because each run has its own project folder."""
         is_within = value == script.ROOT or value.startswith(script.ROOT + os.sep)
         return {"$project": value[len(script.ROOT) :]} if is_within else value
 
     def path(self, value: os.PathLike[str]) -> Any:
-        """The expression for a `Path`."""
         return {"$path": self.text(os.fspath(value))}
 
     def store(self, value: Any) -> Any:
-        """Writes a value in the format of its kind."""
+        """Writes a value to a file, in the best format for its type."""
         from . import formats
 
         return self.store_with(lambda folder: formats.write(value, folder), type(value).__name__)
 
     def store_with(self, write: Callable[[str], tuple[str, dict[str, str]]], what: str) -> Any:
-        """Stores the file that `write` makes in an empty folder, or names outside of it."""
+        """Calls `write` with an empty folder, and stores the file that it returns, which may be elsewhere."""
         import shutil
 
         if self.folder is None:
@@ -120,7 +118,7 @@ class Encoder:
         return {"$stored": sha256, "size": size, **metadata}
 
     def in_file(self, document: dict[str, Any]) -> tuple[str, int]:
-        """Stores a document whose `value` is an expression. Gives its SHA-256 and size."""
+        """Stores a document whose `value` is an expression. Returns its SHA-256 and size."""
         import hashlib
 
         assert self.folder is not None
@@ -151,7 +149,7 @@ def _is_date(value: Any) -> bool:
 
 
 def _count_files(value: Any) -> float:
-    """How many files a value would take. Results cannot be pickled, so a value that holds one takes none."""
+    """Counts the files needed for a value. Returns -inf if it contains a `Result`, which cannot be pickled."""
     if isinstance(value, Reference):
         return float("-inf")
     if _is_container(value):
@@ -170,7 +168,7 @@ def stored_in(expression: Any) -> Iterator[tuple[str, int]]:
 
 
 class Decoder:
-    """Makes values of expressions. `fetch` gives the path of a stored file."""
+    """Decodes JSON expressions. `fetch` returns the local path of a stored file."""
 
     def __init__(self, fetch: Optional[Callable[[str], str]], runs_code: bool = True) -> None:
         self._fetch = fetch
@@ -183,13 +181,12 @@ class Decoder:
         return self._fetch(sha256)
 
     def document(self, sha256: str) -> dict[str, Any]:
-        """What `Encoder.in_file` has stored."""
+        """Reads a document that `Encoder.in_file` stored."""
         with open(self.fetch(sha256), "rb") as file:
             document: dict[str, Any] = json.load(file)
         return document
 
     def decode(self, expression: Any) -> Any:
-        """The value of an expression."""
         if type(expression) is list:
             return [item if type(item) in _SCALARS else self.decode(item) for item in expression]
         if type(expression) is not dict:
@@ -242,6 +239,6 @@ _MARKS: dict[str, Callable[[Any], Any]] = {
     "$project": lambda rest: script.ROOT + rest,
     "$date": _date("date"),
     "$datetime": _date("datetime"),
-    # A part of a result, with what identifies the whole.
+    # A member of a result, paired with the id of the run that produced it.
     "$part": lambda pair: pair[0],
 }

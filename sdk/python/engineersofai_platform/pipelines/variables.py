@@ -109,7 +109,7 @@ def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
     for name, value in _all():
         module, owner, key = name
         if module == _ENVIRONMENT:
-            # Libraries set many, and would set them again.
+            # Libraries set many variables themselves, so pass only those that the script mentions.
             is_wanted = key in literals
         elif module == "__main__":
             is_wanted = (module, "", owner) in baseline if owner else key in used
@@ -124,7 +124,7 @@ def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
 
 
 class _Import:
-    """Is unpickled as a module."""
+    """A placeholder that imports a module when it is unpickled."""
 
     def __init__(self, module: types.ModuleType) -> None:
         self._name = module.__name__

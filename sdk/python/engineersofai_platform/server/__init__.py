@@ -1,9 +1,7 @@
-"""`platform-server`: answers predictions of one saved model over HTTP.
+"""`platform-server`: serves predictions from one saved model over HTTP.
 
-Built on Starlette and uvicorn. Servers that bring more (MLServer, LitServe, KServe's) also bring
-packages of their own that a model's environment would have to agree with: what runs here is the
-environment that the model was trained in, and little beside it.
+It uses only Starlette and uvicorn, because it runs in the model's training environment. Larger servers such as
+MLServer, LitServe and KServe have dependencies that could conflict with the model's.
 
-Deliberately lacks routing between versions, authentication and TLS: the gateway has them, and a
-server listens where only the gateway reaches it.
+Version routing, authentication and TLS are left to the gateway, which is the only client that can reach a replica.
 """

@@ -1,5 +1,7 @@
-"""`python -m engineersofai_platform.server`. Nothing but the call: a model that was pickled by its training
-script finds the script's names in the module `__main__`, and they must not replace any of the server's own.
+"""Entry point of `python -m engineersofai_platform.server`.
+
+Define nothing here: loading a pickled model adds its training script's globals to `__main__`, where they would
+overwrite the server's.
 """
 
 from .command import main

@@ -1,4 +1,4 @@
-"""What a loaded model answers with, whatever its framework is."""
+"""The framework-independent interface of a loaded model."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Predictor:
-    """A model in memory: one function from inputs to outputs, and what else is known of it."""
+    """A loaded model's predict function and capabilities."""
 
     def __init__(
         self,
@@ -37,35 +37,35 @@ class Predictor:
         validates_input: bool = False,
     ) -> None:
         self.predict = predict
-        # What can be asked for its inputs.
+        # The framework's model object, from which a signature can be inferred.
         self.model = model
-        # Inputs that it may take, where the loader knows them better than the model itself.
+        # Candidate inputs from the loader. They take precedence over those inferred from `model`.
         self.candidates = candidates
-        # Each row's answer is the same, to the last digit, whichever rows are asked with it. None: it is a network,
-        # which may do so but for rounding, and is tried.
+        # Whether a row's prediction is exactly the same in any batch. None for neural networks, which are probed with a
+        # tolerance for rounding.
         self.is_batch_invariant = is_batch_invariant
-        # Has as many rows computed at once, of models that take them one after the other by themselves.
+        # Sets the batch size of a model that would otherwise process one row at a time.
         self.set_batch_size = set_batch_size
-        # The share of each class, of classifiers that tell it.
+        # Returns class probabilities, if the model supports them.
         self.probabilities = probabilities
-        # Texts to vectors, of models that are made for it.
+        # Set for text embedding models.
         self.embed = embed
         # Set for models that truncate long texts.
         self.token_limit = token_limit
         # The classes of a classifier whose `model` has no `classes_`.
         self.classes = classes
-        # What writes text on, token by token.
+        # Set for models that generate text.
         self.language = language
-        # A `ValueError` of its is about the input: a category that it was not fitted with, or a missing value.
+        # Whether a `ValueError` from the model means invalid input, such as an unknown category or a missing value.
         self.validates_input = validates_input
-        # It makes floats of every number in a table.
+        # Whether the model converts all numeric columns to floats.
         self.computes_with_floats = validates_input
-        # What to do about a model that nobody can try without an example.
+        # Advice for the user if the model cannot be probed without an example.
         self.hint = hint
 
 
-# What computes each row by itself, and adds in the same order however many there are. Sums of products, as in a
-# linear model or a network, differ in their last digits with the number of rows.
+# Modules whose estimators are exactly batch-invariant. Matrix products, as in linear models and networks, round
+# differently depending on the batch size.
 _EXACT = (
     "sklearn.tree",
     "sklearn.ensemble._forest",
@@ -76,7 +76,7 @@ _EXACT = (
 
 
 def method_of(model: Any) -> Predict:
-    """What a model answers with: its `predict`, or the `transform` of one that only prepares."""
+    """Returns the model's `predict`, or else `transform` or `__call__`."""
     for name in ("predict", "transform", "__call__"):
         result_for = getattr(model, name, None)
         if result_for is not None:
@@ -87,7 +87,7 @@ def method_of(model: Any) -> Predict:
 
 
 def of_object(model: Any) -> Predictor:
-    """A model of scikit-learn, or an object of somebody's own."""
+    """Wraps a scikit-learn model or a custom object."""
     forests.optimize(model)
     return Predictor(
         method_of(model),
@@ -99,7 +99,7 @@ def of_object(model: Any) -> Predictor:
 
 
 def _is_batch_invariant(model: Any) -> bool:
-    """Known of CatBoost's trees and scikit-learn's own classes alone, of a pipeline's steps only all together."""
+    """True only for known CatBoost and scikit-learn classes. In a pipeline, every step must qualify."""
     if type(model).__module__.startswith("catboost."):
         return True
     if not type(model).__module__.startswith("sklearn."):
@@ -115,7 +115,7 @@ def _is_batch_invariant(model: Any) -> bool:
 
 
 def _is_row_wise(step: Any) -> bool:
-    """Whether a step of a pipeline makes of each row what it would make of it alone."""
+    """Whether a pipeline step transforms each row independently of the others."""
     if step is None or isinstance(step, str):
         return True
     if not type(step).__module__.startswith("sklearn.") or type(step).__name__ == "FunctionTransformer":

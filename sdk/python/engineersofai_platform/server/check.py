@@ -1,12 +1,10 @@
-"""`python -m engineersofai_platform.server.check`: tries a model before anybody depends on it.
+"""`python -m engineersofai_platform.server.check`: validates a model before it is deployed.
 
-It runs where a replica would, with the model's own environment and no more memory than one has. So
-nothing is loaded twice at once: the server that will answer is started and asked, and when it has
-ended the project's own tests run. All code of the model's runs in child processes: whatever it does
-to them, this process tells of it.
+It runs with a replica's environment and memory limit, so the model is never loaded twice at once: it first starts and
+queries the server, and then runs the project's tests. All model code runs in child processes, so that this process can
+report any crash.
 
-It finds models that are broken. One that is made to deceive could say of itself what it likes: the
-sandbox, not this check, bounds what that one can do.
+The check finds broken models, not malicious ones. Containing those is the sandbox's job.
 """
 
 from __future__ import annotations
@@ -38,23 +36,22 @@ if TYPE_CHECKING:
 
     from .._runs import Run
 
-# The load ends with whichever comes first. Memory is read after each part of it.
+# The load test ends at whichever limit it reaches first. Memory is measured after each of its parts.
 LOAD_REQUESTS = 200
 LOAD_SECONDS = 2.0
 LOAD_PARTS = 4
-# What memory may grow by with each request, in every part of two loads: at a hundred requests a second
-# this is 23 GB an hour. Less cannot be told from an allocator's own ways within a few hundred requests.
+# Steady growth above this rate in two load tests is a leak: 23 GB an hour at 100 requests a second. Within a few
+# hundred requests, slower growth cannot be distinguished from allocator noise.
 LEAK_KIB_PER_REQUEST = 64
-# And in sum, so that a slow model that is asked four times is not judged by a page or two.
+# Minimum total growth for a leak, so that a few pages do not fail a slow model that gets only four requests.
 LEAK_MIB = 8
-# Requests that are sent at once, fewer where their answers would take longer than this one after the other.
+# Size of the concurrency test. It is reduced if the requests would take longer than `BURST_SECONDS` in sequence.
 BURST_REQUESTS, BURST_SECONDS = 32, 5.0
-# Nobody waits longer for one answer.
 RESPONSE_TIMEOUT_SECONDS = 120.0
 
 
 class Failed(Exception):
-    """The model does not pass."""
+    """The model failed validation."""
 
     def __init__(self, what: str, actual: object = None, allowed: object = None) -> None:
         super().__init__(what if allowed is None else f"{what} (given {actual}, allowed {allowed})")
@@ -74,7 +71,7 @@ class _Connection(http.client.HTTPConnection):
 
 
 class _Replica:
-    """The server of the model, as a replica runs it, on a socket of its own."""
+    """A model server in a child process, on a private socket."""
 
     def __init__(self, model_path: str, within_seconds: float) -> None:
         self.within_seconds = within_seconds
@@ -87,7 +84,7 @@ class _Replica:
         self.child = Child(
             [
                 *[*command, "--model-path", model_path, "--socket", path, "--drain-seconds", "0"],
-                # It is waited for here, and told of in more words.
+                # Let this process time out first, because it gives a more detailed error.
                 *["--ready-within", str(2 * within_seconds)],
             ],
             os.getcwd(),
@@ -97,7 +94,7 @@ class _Replica:
         self._connection = _Connection(path, RESPONSE_TIMEOUT_SECONDS)
 
     def request(self, method: str, path: str) -> tuple[int, Any]:
-        """Status and JSON of an answer."""
+        """Sends a request, and returns the response's status and JSON."""
         try:
             self._connection.request(method, path)
             result_for = self._connection.getresponse()
@@ -107,14 +104,14 @@ class _Replica:
             raise
 
     def predict_example(self, phase: str) -> tuple[int, Any]:
-        """The answer to the model's example."""
+        """Requests a prediction for the model's example."""
         try:
             return self.request("POST", "/example")
         except socket.timeout:
             self.child.dump_stacks()
             raise Failed(f"the model timed out after {RESPONSE_TIMEOUT_SECONDS:g} s {phase}") from None
         except (OSError, ValueError, http.client.HTTPException) as error:
-            # A connection ends a moment before its process does.
+            # A dying process closes its connections shortly before it exits.
             with contextlib.suppress(Exception):
                 self.child.process.wait(5)
             raise Failed(
@@ -122,7 +119,7 @@ class _Replica:
             ) from None
 
     def request_on_new_connection(self) -> tuple[int, Any]:
-        """The answer to the model's example, by a connection of its own."""
+        """Like `predict_example`, but safe to call concurrently."""
         connection = _Connection(self._path, RESPONSE_TIMEOUT_SECONDS)
         try:
             connection.request("POST", "/example")
@@ -137,12 +134,12 @@ class _Replica:
             connection.close()
 
     def wait_until_ready(self) -> float:
-        """Seconds that it took."""
+        """Waits for the server to become ready, and returns the elapsed seconds."""
         started = time.monotonic()
         elapsed = 0.0
         while elapsed < self.within_seconds:
             with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
-                # Native code that holds the interpreter lets nothing answer.
+                # Native code that holds the GIL can block even the health check.
                 self._connection.timeout = self.within_seconds - elapsed
                 if self.request("GET", "/v2/health/ready")[0] == 200:
                     self._connection.close()
@@ -158,7 +155,7 @@ class _Replica:
         raise Failed("the model took too long to load", f"more than {seconds}", seconds)
 
     def stop(self) -> None:
-        """Ends it, and leaves nothing."""
+        """Kills the server and removes its socket."""
         self._connection.close()
         self.child.stop()
         shutil.rmtree(self.folder, ignore_errors=True)
@@ -180,7 +177,7 @@ def check(
     latency_p99_ms: Optional[float],
     memory_mib: Optional[float],
 ) -> None:
-    """Every step; raises what the first one finds."""
+    """Runs all checks, and raises on the first failure."""
     manifest = manifest_of(model_path)
     replica = _Replica(model_path, ready_within or ready_within_seconds(manifest))
     try:
@@ -204,7 +201,7 @@ def check(
 def _check_example(replica: _Replica, manifest: dict[str, Any]) -> None:
     status, first = replica.predict_example("on its example")
     if status == 404:
-        # Whoever asks it first would find out whether it answers at all.
+        # Without a usable example, the first real user would be the one to test the model.
         raise Failed(str(first.get("error")))
     if status != 200:
         raise Failed(f"the model fails on its example: {first.get('error')}")
@@ -213,7 +210,7 @@ def _check_example(replica: _Replica, manifest: dict[str, Any]) -> None:
     outputs: Any = signature.get("outputs")
     result_for = first["predictions"]
     if Inputs(signature.get("inputs")).is_single and isinstance(result_for, list) and result_for:
-        # It was registered with one record, and its signature is that of one answer.
+        # The model was registered with a single record, so its signature describes one prediction.
         result_for = result_for[0]
     actual = described(result_for)
     if not fits(result_for, outputs):
@@ -227,14 +224,14 @@ def _check_example(replica: _Replica, manifest: dict[str, Any]) -> None:
 
 
 def described(result_for: Any) -> str:
-    """An answer's shape and what it holds."""
+    """Describes the type and shape of a prediction."""
     shape, leaf = _shape(result_for)
     kinds = {bool: "booleans", int: "integers", float: "numbers", str: "text", dict: "objects"}
     return f"{kinds.get(type(leaf), 'nothing')} of shape {shape}"
 
 
 def _shape(result_for: Any) -> tuple[list[int], Any]:
-    """Lengths of lists within lists, and the first thing that is none."""
+    """Returns the shape of nested lists, and their first leaf value."""
     shape = []
     while isinstance(result_for, list):
         shape.append(len(result_for))
@@ -249,7 +246,7 @@ def _allowed(outputs: dict[str, Any]) -> str:
 
 
 def fits(result_for: Any, outputs: Optional[dict[str, Any]]) -> bool:
-    """Whether an answer, which came as JSON, is what the model gave when it was registered."""
+    """Whether a JSON prediction matches the registered output signature."""
     kind = (outputs or {}).get("kind")
     if outputs is None or kind is None:
         return True
@@ -262,7 +259,7 @@ def fits(result_for: Any, outputs: Optional[dict[str, Any]]) -> bool:
     wanted = outputs.get("shape") or []
     if len(shape) != len(wanted) or any(size not in (-1, actual) for size, actual in zip(wanted, shape)):
         return False
-    # What is missing or endless has no number in JSON.
+    # Responses encode NaN as null, and infinities as strings.
     if leaf is None or isinstance(leaf, str) and leaf in ("inf", "-inf"):
         return True
     dtype = str(outputs.get("dtype"))
@@ -276,10 +273,10 @@ def fits(result_for: Any, outputs: Optional[dict[str, Any]]) -> bool:
 
 
 def _check_load(replica: _Replica, run: Run, latency_p99_ms: Optional[float]) -> float:
-    """The median of its latency."""
+    """Checks latency and memory growth under load. Returns the median latency in milliseconds."""
     before = replica.child.memory_mib()
     leaks = []
-    # A cache fills up, a leak goes on: only what grows in a second load too is one.
+    # A cache stops growing, so only growth that continues in a second load test counts as a leak.
     for _ in range(2):
         latencies, leak = _load(replica)
         leaks.append(leak)
@@ -300,7 +297,7 @@ def _check_load(replica: _Replica, run: Run, latency_p99_ms: Optional[float]) ->
 
 
 def _check_concurrency(replica: _Replica, median_ms: float) -> None:
-    """Asks for many answers at once. The model may compute them side by side, which takes more memory than one does."""
+    """Sends concurrent requests. They may be batched, which raises the peak memory."""
     count = min(BURST_REQUESTS, int(BURST_SECONDS * 1000 / max(median_ms, 0.001)))
     if count < 2:
         return
@@ -313,7 +310,7 @@ def _check_concurrency(replica: _Replica, median_ms: float) -> None:
 
 
 def _load(replica: _Replica) -> tuple[list[float], float]:
-    """Milliseconds of each request, and the KiB by which memory grew with each one; 0: not all the time."""
+    """Returns the latencies in milliseconds, and the memory growth per request in KiB (0 unless steady)."""
     latencies: list[float] = []
     readings = [replica.child.memory_mib()]
     requested = []
@@ -332,7 +329,7 @@ def _load(replica: _Replica) -> tuple[list[float], float]:
         requested.append(len(latencies))
     memory = [reading for reading in readings if reading is not None]
     is_steady = len(memory) == len(readings) and all(now > then for then, now in zip(memory, memory[1:]))
-    # The first part also warms up.
+    # Ignore the first part, which includes warm-up.
     grown = memory[-1] - memory[1] if is_steady else 0.0
     return latencies, grown * 1024 / (requested[-1] - requested[0]) if grown > LEAK_MIB else 0.0
 
@@ -368,13 +365,13 @@ def _run_project_tests(model_path: str, run: Run, within_seconds: float) -> None
         raise Failed("the tests timed out", f"more than {within_seconds:g} s", f"{within_seconds:g} s")
     if passed < total:
         raise Failed("failing tests", total - passed, 0)
-    # Both say by 5 that there was none to run.
+    # pytest and unittest exit with 5 if they find no tests.
     if child.process.returncode not in (0, 5):
         raise Failed(f"the test process {end}")
 
 
 def _counts(report: str, output: str) -> tuple[int, int, int]:
-    """Tests that passed, all that ran, and those that were skipped; of pytest by its report, else of unittest."""
+    """Returns (passed, run, skipped) from pytest's report, or else from unittest's output."""
     if os.path.exists(report):
         with open(report, encoding="utf-8", errors="replace") as file:
             counts = dict(re.findall(r'\b(tests|failures|errors|skipped)="(\d+)"', file.read(4096)))

@@ -1,7 +1,6 @@
-"""A process that runs code nobody vouches for: what it prints is bounded, what it uses is read from outside,
-and how it ended is told in words by the process that started it.
+"""Runs untrusted code in a child process, limits its output, measures its memory and describes its exit.
 
-It stays in the process group of its parent, so that whoever ends a run ends it too.
+The child stays in its parent's process group, so stopping the run stops it too.
 """
 
 from __future__ import annotations
@@ -18,27 +17,27 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Optional
 
-# Of its output: what a person reads, and what is looked at for the reason of an end.
+# How much output is forwarded to the log, and how much is retained to find the cause of an exit.
 RELAYED_BYTES = 64 * 1024
 TAIL_BYTES = 16 * 1024
-# How long output may come after the end: something that it has started may hold the pipe open for ever.
+# How long to read output after the child exits. Its descendants may keep the pipe open indefinitely.
 DRAIN_SECONDS = 2.0
 
 
 class Child:
-    """Started at once; call `stop` whatever happens."""
+    """A child process that starts on construction. Always call `stop`."""
 
     def __init__(self, command: list[str], folder: str, environment: dict[str, str]) -> None:
         self.process = subprocess.Popen(
             command,
             cwd=folder,
-            # A crash in native code then says where it was, and so does a process that hangs, when asked.
+            # faulthandler prints stack traces on a native crash, and for `dump_stacks`.
             env={**environment, "PYTHONFAULTHANDLER": "1"},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
         )
-        # When memory runs out, the system ends this process and not the one that tells of it.
+        # Make the OOM killer choose the child, so that the parent survives to report it.
         with contextlib.suppress(OSError), open(f"/proc/{self.process.pid}/oom_score_adj", "w") as file:
             file.write("1000")
         self._tail = b""
@@ -67,19 +66,19 @@ class Child:
                 sys.stderr.flush()
 
     def tail(self) -> str:
-        """The end of what it printed."""
+        """Returns the end of the child's output."""
         if self.process.poll() is not None:
             self._reader.join(DRAIN_SECONDS)
         return self._tail.decode("utf-8", "replace")
 
     def reason(self) -> Optional[str]:
-        """What `platform-server` said that it ends for."""
+        """Returns the last error message that `platform-server` printed."""
         # Not anchored to the start of a line: the model's own output may end without a newline.
         output = re.findall(r"platform: error: (.*)$", self.tail(), re.MULTILINE)
         return output[-1] if output else None
 
     def end(self) -> Optional[str]:
-        """How it ended, None while it lives."""
+        """Describes how the child exited. Returns None while it runs."""
         code = self.process.poll()
         if code is None:
             return None
@@ -91,33 +90,32 @@ class Child:
         return f"crashed ({name})"
 
     def memory_mib(self) -> Optional[float]:
-        """Memory of it and all that it has started, where the system says."""
+        """Returns the memory of the child and its descendants, or None if it cannot be measured."""
         readings = [_memory_kib(process) for process in _process_tree(self.process.pid)]
         return sum(readings) / 1024 if any(readings) else None
 
     def reset_peak_memory(self) -> None:
-        """Counts `most_memory_mib` from here on. Files of weights are in memory twice while they are loaded, and the
-        system takes that back whenever it wants."""
+        """Resets the peak. While loading, weights are resident twice, but the kernel can reclaim the file's copy."""
         for process in _process_tree(self.process.pid):
             with contextlib.suppress(OSError), open(f"/proc/{process}/clear_refs", "w", encoding="ascii") as file:
-                # Resets the largest size alone: proc_pid_clear_refs(5).
+                # "5" resets only the peak RSS; see proc_pid_clear_refs(5).
                 file.write("5")
 
     def peak_memory_mib(self) -> Optional[float]:
-        """The most that it and all that it has started had at once."""
+        """Returns the peak memory of the child and its descendants."""
         memory = self.memory_mib()
         freed = sum(_freed_kib(process) for process in _process_tree(self.process.pid))
         return None if memory is None else memory + freed / 1024
 
     def dump_stacks(self) -> None:
-        """Has each of its threads print where it is, which ends it."""
+        """Aborts the child, which prints the stack of each thread."""
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             self.process.send_signal(signal.SIGABRT)
             self.process.wait(DRAIN_SECONDS)
             self._reader.join(DRAIN_SECONDS)
 
     def stop(self) -> None:
-        """Ends it and all that it has started."""
+        """Kills the child and its descendants."""
         for process in reversed(_process_tree(self.process.pid)):
             if process != self.process.pid:
                 with contextlib.suppress(OSError):
@@ -136,7 +134,7 @@ def _process_tree(first: int) -> list[int]:
         return [first]
     for process in processes:
         with contextlib.suppress(OSError), open(f"/proc/{process}/stat", "rb") as file:
-            # The name, in brackets, may hold anything; state and parent follow it.
+            # The command name in parentheses may contain any character. State and parent id follow it.
             parent = int(file.read().rpartition(b")")[2].split()[1])
             children.setdefault(parent, []).append(process)
     tree = [first]
@@ -146,7 +144,7 @@ def _process_tree(first: int) -> list[int]:
 
 
 def _memory_kib(process: int) -> int:
-    """Its share of what it has in memory: pages that several processes use count once."""
+    """Returns the proportional set size, so that shared pages count only once in a sum."""
     with contextlib.suppress(OSError), open(f"/proc/{process}/smaps_rollup", encoding="ascii") as file:
         for line in file:
             if line.startswith("Pss:"):
@@ -155,7 +153,7 @@ def _memory_kib(process: int) -> int:
 
 
 def _freed_kib(process: int) -> int:
-    """By how much it once had more in memory than it has."""
+    """Returns the peak RSS minus the current RSS."""
     with contextlib.suppress(OSError), open(f"/proc/{process}/status", encoding="ascii", errors="replace") as file:
         sizes = dict(re.findall(r"^(VmHWM|VmRSS):\s+(\d+) kB$", file.read(), re.MULTILINE))
         return max(0, int(sizes.get("VmHWM", 0)) - int(sizes.get("VmRSS", 0)))

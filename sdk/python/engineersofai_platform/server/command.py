@@ -1,4 +1,4 @@
-"""The command `platform-server`: loads one model and answers until told to stop."""
+"""The `platform-server` command: loads one model and serves it until it is stopped."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from typing import NoReturn, Optional
 
 
-# What the address of a socket holds on Linux, less the zero at its end; elsewhere it is less.
+# The size of `sun_path` on Linux, without the terminating NUL. Other systems allow less.
 MAX_SOCKET_PATH_BYTES = 107
-# How long a gateway may take to hear that a replica leaves.
+# Time for the gateways to learn that a replica is stopping.
 PLATFORM_DRAIN_SECONDS = 5.0
 
 
@@ -31,7 +31,7 @@ def _count(text: str) -> int:
 
 
 def positive_number(text: str) -> float:
-    """A number of seconds or the like, from the command line."""
+    """Parses a positive, finite command-line number."""
     try:
         number = float(text)
     except ValueError:
@@ -42,9 +42,9 @@ def positive_number(text: str) -> float:
 
 
 def listen(path: str) -> socket.socket:
-    """A socket at the path that nobody but this user opens. What a dead server left there is replaced.
+    """Binds a Unix socket that only this user can open, replacing a stale one.
 
-    It stays behind at the end: removed then, it could be a successor's.
+    The socket file is not removed on exit, because a successor may have bound the path by then.
     """
     size = len(os.fsencode(path))
     if size > MAX_SOCKET_PATH_BYTES:
@@ -54,7 +54,7 @@ def listen(path: str) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         _remove_stale(path)
-        # Set before it is there, not after: nobody slips in between.
+        # Use umask instead of a later chmod, so that the socket is never accessible to others.
         before = os.umask(0o177)
         try:
             listener.bind(path)
@@ -84,7 +84,7 @@ def _remove_stale(path: str) -> None:
 
 
 def main(arguments: Optional[list[str]] = None) -> NoReturn:
-    """Serves until told to stop, and ends the process."""
+    """Serves until a stop signal arrives, then exits the process."""
     parser = argparse.ArgumentParser(prog="platform-server", description="Serve predictions from a saved model.")
     parser.add_argument("--version", action="version", version=__version__)
     parser.add_argument(
@@ -130,8 +130,8 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         help="interval between drift checks; 0 disables them (default: %(default)g)",
     )
     args = parser.parse_args(arguments)
-    # Threads of a model's libraries that wait for each other by spinning take the processor from those that
-    # they wait for, wherever a replica has fewer cores than it sees. Read when the libraries are loaded.
+    # Spin-waiting OpenMP threads starve each other when a replica has fewer cores than it can see. This must be set
+    # before the model's libraries load.
     os.environ.setdefault("OMP_WAIT_POLICY", "passive")
     try:
         import uvicorn
@@ -153,7 +153,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     serving = Service(args.concurrency, args.largest_body_mib << 20, args.drift_seconds)
 
     class Server(uvicorn.Server):
-        """Drains before it closes the door; a second signal closes it at once."""
+        """Drains on the first signal before closing the listener. A second signal exits at once."""
 
         def handle_exit(self, sig: int, frame: object) -> None:
             if serving.is_draining or args.drain_seconds <= 0:
@@ -191,7 +191,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
             deadline = threading.Timer(seconds, give_up, [seconds])
             deadline.daemon = True
             deadline.start()
-            # Native code that holds the interpreter lets no timer run.
+            # A Python timer cannot fire while native code holds the GIL.
             faulthandler.dump_traceback_later(seconds + 5, exit=True)
             serving.serve(load_model(args.model_path))
             deadline.cancel()
@@ -199,12 +199,12 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
             notify(f"{serving.title()} is ready on {address}")
         except PlatformError as error:
             serving.failure = str(error)
-        except BaseException as error:  # whatever a model's own code raises, sys.exit too
+        except BaseException as error:  # model code may raise anything, including SystemExit
             serving.failure = f"the model cannot be loaded: {type(error).__name__}: {error}"
         if serving.failure is not None:
             server.should_exit = True
 
-    # The process answers that it lives while a large model is read.
+    # Load in the background, so that liveness checks pass while a large model loads.
     threading.Thread(target=load, name="load", daemon=True).start()
     server.run(None if listener is None else [listener])
     if serving.failure is not None:
@@ -214,5 +214,5 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     serving.recording.close()
     sys.stdout.flush()
     sys.stderr.flush()
-    # Python would wait for a prediction that has outlived its request, perhaps for ever.
+    # A normal exit would wait for abandoned predictions, which may never finish.
     os._exit(0 if serving.failure is None and server.started else 1)

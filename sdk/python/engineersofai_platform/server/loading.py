@@ -1,7 +1,7 @@
-"""Loads a saved model as its manifest says.
+"""Loads a saved model according to its manifest.
 
-Some formats run code when they are loaded. That is meant: this process is the sandbox in which a
-model may do so. Elsewhere models are only loaded for users who trust them, by `_loading.py`.
+Some formats run code when they are loaded. That is acceptable in the server, which is sandboxed. Elsewhere,
+`_loading.py` first checks that the user trusts the model.
 """
 
 from __future__ import annotations
@@ -26,13 +26,12 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# How long a model may take until it is ready, where its registration says nothing else: some hundred gigabytes of
-# weights from a local disk.
+# Default load timeout. It is enough to read a few hundred gigabytes of weights from a local disk.
 READY_WITHIN_SECONDS = 600.0
 
 
 def manifest_of(folder: str) -> dict[str, Any]:
-    """The manifest of the model in a folder, once every file that it names is known to lie there."""
+    """Reads a model's manifest, and checks that all its paths stay inside the folder."""
     path = os.path.join(folder, MANIFEST)
     try:
         with open(path, encoding="utf-8") as file:
@@ -53,7 +52,7 @@ def manifest_of(folder: str) -> dict[str, Any]:
         _require_inside(folder, what, manifest.get(what))
     for source in sources:
         _require_inside(folder, "sources", source.get("path"))
-    # A folder of weights may hold a link that nothing names.
+    # Also check symlinks that the manifest does not mention.
     for root, folders, files in os.walk(folder):
         for name in folders + files:
             if os.path.islink(os.path.join(root, name)):
@@ -62,7 +61,7 @@ def manifest_of(folder: str) -> dict[str, Any]:
 
 
 def ready_within_seconds(manifest: dict[str, Any]) -> float:
-    """How long this model may take until it is ready."""
+    """Returns the model's load timeout."""
     output = manifest.get("ready_within_seconds")
     if isinstance(output, (int, float)) and 0 < output < float("inf"):
         return float(output)
@@ -70,7 +69,7 @@ def ready_within_seconds(manifest: dict[str, Any]) -> float:
 
 
 def _require_inside(folder: str, what: str, path: object) -> None:
-    """Where a path leads is asked of the file system, links and all: its text says too little."""
+    """Raises if `path` is outside `folder` after resolving symlinks."""
     if path is None:
         return
     root = os.path.realpath(folder)
@@ -85,7 +84,7 @@ def _require_inside(folder: str, what: str, path: object) -> None:
 
 
 def load(folder: str) -> Model:
-    """Reads the manifest and loads what it names."""
+    """Loads the model in a folder, with its bundled code."""
     manifest = manifest_of(folder)
     _define_sources(manifest, folder)
     return model_of(manifest, folder)
@@ -98,13 +97,13 @@ def model_of(manifest: dict[str, Any], folder: str) -> Model:
 
 
 def form_of(manifest: dict[str, Any]) -> str:
-    """The format by which its loader is found."""
+    """Returns the model's key in `LOADERS`."""
     form = str(manifest.get("format"))
     return _form_of_files(manifest) if form == "files" else form
 
 
 def load_predictor(manifest: dict[str, Any], folder: str) -> Predictor:
-    """What answers, made from the files that the manifest names; the code that they need is known already."""
+    """Runs the loader for the model's format. The bundled code must already be importable."""
     form = form_of(manifest)
     loader = LOADERS.get(form)
     if loader is None:
@@ -132,9 +131,9 @@ def load_predictor(manifest: dict[str, Any], folder: str) -> Predictor:
 
 
 def _read_sidecar(manifest: dict[str, Any], folder: str, what: str) -> Any:
-    """What a file beside the model holds; None: it was registered without."""
+    """Reads the model's example or drift reference. Returns None if it has none."""
     if not manifest.get(what):
-        # Whoever imports a model has no other place for its example.
+        # An imported model may have an example file that its manifest does not list.
         path = os.path.join(folder, EXAMPLE)
         return _imported_example(path) if what == "example" and os.path.isfile(path) else None
     path = os.path.join(folder, manifest[what])
@@ -146,7 +145,7 @@ def _read_sidecar(manifest: dict[str, Any], folder: str, what: str) -> Any:
 
 
 def _imported_example(path: str) -> Any:
-    """Rows in a file of this name; None where it is about something else."""
+    """Reads the rows of an imported example.json. Returns None if the file has other content."""
     try:
         with open(path, encoding="utf-8-sig") as file:
             found = json.load(file)
@@ -156,12 +155,12 @@ def _imported_example(path: str) -> Any:
 
 
 def _form_of_files(manifest: dict[str, Any]) -> str:
-    """The format of a file that was registered as it was, by framework and name."""
+    """Infers the format of a model that was registered by path, from its framework and file extension."""
     name = str(manifest.get("path") or "")
     extension = os.path.splitext(name)[1].lower()
     forms = {
         "sklearn": {".skops": "skops"},
-        # joblib reads what pickle has written, too, and both are used with either ending.
+        # joblib also reads plain pickles, and the extensions are used interchangeably.
         "xgboost": {".pkl": "joblib", ".pickle": "joblib", ".joblib": "joblib"},
         "lightgbm": {".pkl": "joblib", ".pickle": "joblib", ".joblib": "joblib"},
         "pytorch": {".pt2": "pt2"},
@@ -181,15 +180,14 @@ def _form_of_files(manifest: dict[str, Any]) -> str:
 
 
 def _define_sources(manifest: dict[str, Any], folder: str) -> None:
-    """Makes the training code known, to which a saved object only refers by name."""
+    """Makes the bundled training code importable, because pickles refer to it by name."""
     files = {}
     for source in manifest.get("sources") or []:
         path = os.path.join(os.path.abspath(folder), source["path"])
         if source["module"] != "__main__":
             files[source["module"]] = path
     if files:
-        # Before all else, as the folder of a script is: the one that the model lies in may have the name of a
-        # module, and would be taken for it.
+        # Insert first. Otherwise the model's folder could shadow a bundled module of the same name.
         sys.meta_path.insert(0, SourceFinder(files))
     for source in manifest.get("sources") or []:
         if source["module"] == "__main__":
@@ -203,10 +201,9 @@ class SourceFinder(importlib.abc.MetaPathFinder):
         self._files = files
 
     def find_spec(self, name: str, path: object, target: object = None) -> Optional[ModuleSpec]:
-        """Called by `import` for every module that is new."""
         found = self._files.get(name)
         if found is not None:
-            # A folder that nothing is looked for in makes it a package: its modules are asked for here.
+            # An empty search path makes it a package whose submodules only this finder resolves.
             inner: Optional[list[str]] = [] if any(other.startswith(name + ".") for other in self._files) else None
             return importlib.util.spec_from_file_location(name, found, submodule_search_locations=inner)
         if any(other.startswith(name + ".") for other in self._files):
@@ -215,8 +212,10 @@ class SourceFinder(importlib.abc.MetaPathFinder):
 
 
 def define_script(path: str, names: Optional[list[str]], into: dict[str, Any]) -> None:
-    """Runs of a training script what the model needs, and trains nothing. Of a model whose manifest does not
-    name it: imports, classes, functions and constants."""
+    """Executes only the statements of a training script that define `names`, so that nothing is trained.
+
+    If `names` is None, executes all imports, classes, functions and constants.
+    """
     import ast
 
     with open(path, encoding="utf-8") as file:
@@ -232,7 +231,7 @@ def define_script(path: str, names: Optional[list[str]], into: dict[str, Any]) -
         try:
             exec(compile(ast.Module([node], []), path, "exec"), into)
         except (Exception, SystemExit):
-            # What only training needs may be absent here; what the model needs fails when it is loaded.
+            # Training-only dependencies may be missing. If the model needs one, loading it fails later.
             continue
 
 

@@ -107,7 +107,7 @@ def _is_request(given: Any, input_schema: Inputs) -> bool:
 
 
 def _convert(given: Any, input_schema: Inputs) -> Any:
-    """What the model is called with."""
+    """Converts the caller's object to the model's input type."""
     if input_schema.kind is None:
         return given
     if (

@@ -1,4 +1,4 @@
-"""A loaded model with its signature: it answers rows, and has answered some before it serves."""
+"""Combines a predictor with its signature, and warms it up before serving."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# What a model answers with, and what a classifier can tell beside it.
+# The names of a model's outputs.
 PREDICTIONS, PROBABILITIES = "predictions", "probabilities"
-# Rows that go through a network at once: more would take the memory that it was not tried with.
+# Larger batches would need more memory than validation measured.
 MAX_NETWORK_BATCH_ROWS = 32
 MAX_ROWS = 4096
 WITHOUT_EXAMPLE = "register it again with example=, a few rows as its users will send them"
 
 
 class Model:
-    """A model that can be asked."""
+    """A loaded model with its signature, example and drift reference."""
 
     def __init__(self, manifest: dict[str, Any], predictor: Predictor, example: Any, reference: Any = None) -> None:
         self.name: str = os.environ.get("MODEL_NAME") or str(manifest.get("name") or "model")
@@ -38,13 +38,13 @@ class Model:
         self.classes: Any = plain(classes) if classes is not None else None
         self.predictor = predictor
         self.predict = predictor.predict
-        # Rows as JSON: those that the model was registered with, else some that it has answered when it was tried.
+        # The registered example as JSON, or else synthetic rows that the model accepted during warm-up.
         self.example = example
-        # More than one: rows of several requests may be answered by one call.
+        # Requests are batched only if this is above 1.
         self.max_batch_rows = 1
-        # Why no answer was looked at before it serves.
+        # Why no warm-up prediction could be made.
         self.warm_up_error: Optional[str] = None
-        # How what it was trained on is spread, where that was registered too.
+        # The distribution of the training data, if it was registered.
         self.reference: Optional[dict[str, Any]] = reference
         inputs = signature.get("inputs")
         if not (isinstance(inputs, dict) and "kind" in inputs):
@@ -52,16 +52,16 @@ class Model:
         inputs = _any_length(inputs) if self.framework == "transformers" else inputs
         self.input_schema = Inputs(inputs, predictor.computes_with_floats)
         if self.input_schema.is_single and self.outputs is not None:
-            # Registered with one record and one answer, it is asked for several.
+            # The signature describes one prediction, but a response has a list of them.
             self.outputs = {"kind": "list", "items": self.outputs}
 
     @property
     def inputs(self) -> Optional[dict[str, Any]]:
-        """What it takes, as a signature describes it; None: nobody knows."""
+        """The input signature, or None if it is unknown."""
         return self.input_schema.described or None
 
     def predict_batch(self, parts: list[Any], outputs: tuple[str, ...] = (PREDICTIONS,)) -> dict[str, Any]:
-        """Answers to what `taken` has read of one or more requests, for each output that is wanted."""
+        """Computes the requested outputs for the validated rows of one or more requests."""
         return self.call(self.input_schema.build(parts), outputs)
 
     def call(self, inputs: Any, outputs: tuple[str, ...]) -> dict[str, Any]:
@@ -71,7 +71,7 @@ class Model:
         except ValueError as error:
             if not self.predictor.validates_input:
                 raise
-            # Whoever asks can do something about it, and it is no failure of the model's.
+            # Report this as a client error, not as a model failure.
             raise InvalidRequest(f"the model rejected this input: {error}") from error
 
     def warnings(self, rows: Any) -> list[str]:
@@ -86,7 +86,7 @@ class Model:
         return [result_for(item) for item in inputs] if input_schema.is_single else result_for(inputs)
 
     def warm_up(self) -> None:
-        """Finds out what the model answers before it serves, and whether it does so for several requests at once."""
+        """Runs a first prediction, and determines whether requests can be batched."""
         self._try_example()
         language = self.predictor.language
         if language is not None:
@@ -94,7 +94,7 @@ class Model:
         if self.example is None or self.input_schema.is_single:
             return
         if language is not None and self.predictor.set_batch_size is not None:
-            # It may choose its words by chance, so that two answers to the same say nothing.
+            # Sampling is random, so comparing two outputs would prove nothing.
             self.max_batch_rows = language.max_batch_size(rows_of(example_body(self.example)))
             self.predictor.set_batch_size(self.max_batch_rows)
         elif self.predictor.is_batch_invariant:
@@ -108,7 +108,7 @@ class Model:
                 set_batch_size(1)
 
     def _probe_batching(self) -> bool:
-        """Whether rows are answered together as they are alone, but for the last digits."""
+        """Whether batched and unbatched predictions are equal, apart from rounding."""
         rows = varied(rows_of(example_body(self.example)))
         try:
             parts = [self.input_schema.read([row]) for row in rows]
@@ -116,14 +116,13 @@ class Model:
                 return False
             together = plain(self.predict_batch(parts)[PREDICTIONS])
             alone = [plain(self.predict_batch([part])[PREDICTIONS])[0] for part in parts]
-        except Exception:  # some take one row at a time, or answer with a single number
+        except Exception:  # some models take only one row, or return a scalar
             return False
-        # Rows that are all answered alike tell nothing.
+        # The probe proves nothing if different rows get the same prediction.
         return alone[0] != alone[-1] and approx_equal(together, alone)
 
     def _try_example(self) -> None:
-        """Has the model answer its example. One without is asked what it knows of its inputs, and tried with that:
-        what it answers is its signature from then on."""
+        """Predicts on the registered example. Without one, infers a signature from synthetic rows."""
         if self.example is not None:
             try:
                 part = self.input_schema.read(rows_of(example_body(self.example)))
@@ -139,7 +138,7 @@ class Model:
             notify(f"serving without a warm-up prediction: {self.warm_up_error}")
 
     def infer_signature(self) -> None:
-        """Probes a model without an example with made-up rows. Sets `untried` if it accepts none."""
+        """Probes a model that has no example with synthetic rows. Sets `warm_up_error` if it accepts none."""
         failure: Optional[Exception] = None
 
         def call_model(described: Any, rows: list[Any]) -> Any:
@@ -152,7 +151,7 @@ class Model:
                 input_schema = Inputs(
                     introspection.resolve_guesses(described, rows, call_model), self.predictor.computes_with_floats
                 )
-            except Exception as error:  # whatever a model raises that takes something else
+            except Exception as error:  # a model may raise anything on unexpected input
                 failure = failure or error
                 continue
             self.input_schema, self.example = input_schema, rows
@@ -165,7 +164,7 @@ class Model:
             self.warm_up_error = f"it has no example, and fails on a synthetic row ({message}); {WITHOUT_EXAMPLE}"
 
     def _infer_outputs(self, result_for: Any) -> None:
-        """What it answers with, where its registration did not say that."""
+        """Infers the output signature from a prediction, unless one was registered."""
         if self.outputs is None:
             self.outputs = describe(result_for if hasattr(result_for, "dtype") else plain(result_for))
 
@@ -178,7 +177,7 @@ class Model:
 
 
 def _any_length(described: Optional[dict[str, Any]]) -> Optional[dict[str, Any]]:
-    """Token ids of texts: another text than the example's has more of them, or fewer."""
+    """Relaxes a signature so that token id sequences can have any length."""
     kind = (described or {}).get("kind")
     if described is None or kind not in ("mapping", "tensor"):
         return described
@@ -189,7 +188,7 @@ def _any_length(described: Optional[dict[str, Any]]) -> Optional[dict[str, Any]]
 
 
 def varied(rows: list[Any]) -> list[Any]:
-    """Rows like these of which no two are the same."""
+    """Returns at least three distinct variations of the rows."""
     rows = (rows * 3)[: max(3, len(rows))]
     return [_varied(row, index) for index, row in enumerate(rows)]
 
@@ -203,12 +202,12 @@ def _varied(value: Any, index: int) -> Any:
         return value * (1 + index % 7 / 8) + index % 5 / 16
     if isinstance(value, str) and value.startswith("data:image"):
         return media.grey(64 + 32 * (index % 5))
-    # Words and numbers may be the only ones that the model knows: another order of them, or more, will do.
+    # The model may know only the example's words and integers, so repeat words instead of inventing new ones.
     return " ".join([value] * (1 + index % 3)) if isinstance(value, str) and not value.startswith("data:") else value
 
 
 def approx_equal(first: Any, second: Any) -> bool:
-    """Whether answers are the same but for rounding."""
+    """Whether two predictions are equal, apart from rounding."""
     if isinstance(first, list) and isinstance(second, list):
         return len(first) == len(second) and all(map(approx_equal, first, second))
     if isinstance(first, dict) and isinstance(second, dict):

@@ -34,7 +34,7 @@ MAX_CHARACTERS = 64
 
 
 def number_readings(text: str) -> tuple[dict[str, Union[int, float]], str]:
-    """The value under each convention that can read it, and its currency or percent sign."""
+    """Returns the value under each convention that can parse it, and its currency or percent sign."""
     if text.startswith("(") and text.endswith(")"):  # a negative amount in accounting
         text = "-" + text[1:-1]
     found = _AFFIXES.fullmatch(text.translate(_TYPOGRAPHY)) if len(text) <= MAX_CHARACTERS else None
@@ -111,7 +111,7 @@ def unix_time(text: str) -> Optional[str]:
 
 
 def iso(moment: datetime) -> str:
-    """One spelling for each moment: in UTC, and without the time at midnight."""
+    """Formats a timestamp canonically: in UTC, and as a plain date at midnight."""
     if moment.tzinfo is not None:
         moment = moment.astimezone(timezone.utc).replace(tzinfo=None)
     return moment.isoformat().removesuffix("T00:00:00")

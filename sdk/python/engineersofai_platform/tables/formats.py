@@ -14,7 +14,7 @@ from . import cells
 SPREADSHEET_ERRORS = {"#div/0!", "#n/a", "#name?", "#null!", "#num!", "#ref!", "#value!", "#spill!", "#error!"}
 # What R, NumPy and databases export for a missing value.
 NULLS = {"na", "nan", "null", "\\n", "<na>", "nat"}
-# Missing among numbers and dates. In text, each of these can be a real value.
+# Values that mean "missing" in numeric and date columns. In text columns they can be real values.
 PLACEHOLDERS = SPREADSHEET_ERRORS | NULLS | {"n/a", "n.a.", "none", "-", "--", "\u2013", "\u2014", "?", "."}
 BOOLEANS = {"true": True, "false": False}
 
@@ -34,7 +34,7 @@ class Format:
 
     @classmethod
     def from_json(cls, stored: dict[str, Any]) -> Format:
-        """The format in a signature."""
+        """Reads the format from a signature."""
         return cls(**{field.name: stored[field.name] for field in fields(cls) if field.name in stored})
 
     def is_missing(self, text: str) -> bool:

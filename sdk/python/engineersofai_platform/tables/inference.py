@@ -26,7 +26,7 @@ STYLES = {POINT: "number", COMMA: "number", DAY_FIRST: "date", MONTH_FIRST: "dat
 TYPES = ("text", "id", "number", "boolean", "date", *STYLES)
 # Share of unreadable cells up to which a column still holds numbers or dates.
 MAX_UNREADABLE_SHARE = 0.05
-# Next to this many different values, a few words such as "unknown" are placeholders, however frequent they are.
+# In a column with this many distinct values, a few words such as "unknown" are placeholders, even if frequent.
 MANY_VALUES, MAX_PLACEHOLDERS = 20, 3
 # As a number, such a cell would lose its leading zeros or its last digits.
 _CODE = re.compile(r"\+?0[0-9]+|[-+]?[0-9]{16,}")
@@ -47,7 +47,7 @@ def declared(sheet: Sheet, name: str, type_name: str, missing: Collection[str]) 
     found = Format(type_name, missing=missing)
     if type_name == "date":
         texts = _present(sheet.columns[name], found)
-        # 2025013112 is as likely an hour of a day as a second in 2034.
+        # 2025013112 could be YYYYMMDDHH as well as a Unix time in 2034.
         if any(unix_time(text) and not date_readings(text[:8]) for text in texts):
             return replace(found, style=UNIX_TIME)
     return found
@@ -101,7 +101,7 @@ def infer(column: list[str], missing: Collection[str]) -> tuple[Format, str]:
 
 
 class _Evidence:
-    """What the cells of a column show about its convention, each with the first cell that does."""
+    """The conventions and units found in a column, each with the first cell that shows it."""
 
     def __init__(self, column: list[str], known: Format) -> None:
         self.styles: dict[str, str] = {}
@@ -164,7 +164,7 @@ def _ambiguity(sheet: Sheet, name: str, known: Format, shown: _Evidence, is_requ
 
 
 def convert(sheet: Sheet, name: str, known: Format, advice: str = "") -> list[Any]:
-    """The values of a column."""
+    """Parses all cells of a column."""
     values = dict.fromkeys(sheet.columns[name])
     for cell in values:
         try:

@@ -1,4 +1,4 @@
-"""What a registered model takes with it: the project's own code, and lines by which its packages are installed."""
+"""The project code and the requirements that are bundled with a registered model."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from engineersofai_platform._models import bundling
 from engineersofai_platform._models import requirements as _requirements
 
 PROJECT = {
-    # The folder of a served model is often called as this module is.
+    # This module's name collides with the usual name of a served model's folder.
     "model.py": "from nets import Twice\nimport helpers\nclass Net:\n    def __init__(self):\n        self.twice = Twice()\n"
     "    def predict(self, rows):\n        return [helpers.plus(self.twice(row)) for row in rows]\n",
     "helpers.py": "def plus(number):\n    return number + 1\n",
@@ -53,7 +53,7 @@ if __name__ == "__main__":
 
 
 def ended(folder, *arguments):
-    """What a Python process in the folder printed."""
+    """Runs Python in the folder and returns its stdout."""
     return subprocess.run(
         [sys.executable, *map(str, arguments)],
         cwd=folder,
@@ -65,7 +65,7 @@ def ended(folder, *arguments):
     ).stdout
 
 
-def test_a_model_of_several_files_is_loaded_where_none_of_them_is(tmp_path):
+def test_multi_file_model_loads_outside_its_project(tmp_path):
     project = tmp_path / "project"
     for name, text in PROJECT.items():
         (project / name).parent.mkdir(parents=True, exist_ok=True)
@@ -85,7 +85,7 @@ def test_a_model_of_several_files_is_loaded_where_none_of_them_is(tmp_path):
     assert ended(tmp_path, "-c", load) == "[30, 50]\n"
 
 
-def test_what_a_notebook_defines_is_kept_without_what_is_no_python():
+def test_notebook_source_excludes_magics_and_invalid_cells():
     notebook = types.ModuleType("__main__")
     notebook.In = [
         "",
@@ -99,7 +99,7 @@ def test_what_a_notebook_defines_is_kept_without_what_is_no_python():
 
 
 class Installed:
-    """A distribution as pip leaves it."""
+    """A fake installed distribution."""
 
     def __init__(self, version, minors=(), origin=None, installer="pip\n"):
         self.version = version
@@ -112,13 +112,13 @@ class Installed:
         return self.texts.get(name)
 
 
-def test_a_version_is_pinned_where_it_is_built_and_left_open_on_other_pythons():
+def test_stable_packages_are_pinned_only_on_supported_python_versions():
     here = sys.version_info.minor
     assert _requirements._lines("numpy", Installed("2.1.0", (here, here + 2)), is_stable=True) == [
         f'numpy==2.1.0; python_version >= "3.{here}" and python_version <= "3.{here + 2}"',
         f'numpy; python_version < "3.{here}" or python_version > "3.{here + 2}"',
     ]
-    # Another version could read what it saved in another way.
+    # Always pinned, because another version could misread the model.
     assert _requirements._lines("scikit-learn", Installed("1.5.0", (here,)), is_stable=False) == ["scikit-learn==1.5.0"]
     assert _requirements._lines("torch", Installed("2.1.0+cu121"), is_stable=True) == ["torch==2.1.0"]
     assert _requirements._lines("torch", Installed("1.13.0a0+gitunknown"), is_stable=True) == ["torch"]
@@ -154,12 +154,12 @@ def test_a_version_is_pinned_where_it_is_built_and_left_open_on_other_pythons():
         ({"url": "file:///home/me/nets", "dir_info": {"editable": True}}, None),
     ],
 )
-def test_a_package_is_named_by_where_it_came_from_or_not_at_all(origin, line):
+def test_url_installs_keep_their_url_and_local_installs_are_omitted(origin, line):
     found = _requirements._lines("nets", Installed("0.1", origin=json.dumps(origin)), is_stable=False)
     assert found == ([line] if line else [])
 
 
-def test_the_folder_in_which_conda_built_a_package_says_nothing(monkeypatch):
+def test_conda_build_folder_is_not_treated_as_a_local_install(monkeypatch):
     origin = json.dumps({"url": "file:///home/conda/feedstock_root/numpy/work", "dir_info": {}})
     installed = Installed("2.1.0", origin=origin, installer="conda")
     assert _requirements._lines("numpy", installed, is_stable=False) == ["numpy==2.1.0"]
@@ -167,19 +167,19 @@ def test_the_folder_in_which_conda_built_a_package_says_nothing(monkeypatch):
     assert list(_requirements.modules_from_folders()) == []
 
 
-def test_nothing_is_asked_of_an_index_that_is_not_installed_from_one():
+def test_uninstalled_modules_are_omitted_except_the_framework():
     versions, lines = _requirements.versions_and_lines(
         {"a_module_of_the_project", "onnxruntime_"}, set(), "onnxruntime_"
     )
     assert (versions, lines) == ({}, ["onnxruntime_"])
 
 
-def test_the_extra_for_serving_is_what_a_replica_is_given():
+def test_server_extra_matches_replica_requirements():
     with open(os.path.join(os.path.dirname(__file__), "..", "..", "pyproject.toml"), encoding="utf-8") as file:
         assert "server = " + json.dumps(_requirements.SERVING) + "\n" in file.read()
 
 
-def test_all_that_a_model_is_made_of_is_seen(tmp_path):
+def test_dependencies_of_nested_objects_are_found(tmp_path):
     (tmp_path / "parts.py").write_text("class Part:\n    pass\ndef double(number):\n    return 2 * number\n")
     (tmp_path / "whole.py").write_text(
         "import json, parts\nfrom engineersofai_platform._models import bundling\nclass Whole: pass\n"

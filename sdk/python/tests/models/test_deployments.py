@@ -1,4 +1,4 @@
-"""platform.deploy: what is asked for, what is waited for, and what is said when it does not come about."""
+"""`platform.deploy`: its request, waiting, and error messages."""
 
 import pytest
 from fake_store import TOKEN
@@ -12,7 +12,7 @@ def deploy(script, store, call, **variables):
     return script(call, PLATFORM_URL=store.url, PLATFORM_TOKEN=TOKEN, **variables)
 
 
-def test_a_version_is_waited_for_until_it_is_served_and_through_a_restart_of_the_platform(script, store):
+def test_wait_survives_a_coordinator_restart(script, store):
     store.releases = [
         release("validating"),
         release("starting", detail="1 of 2 replicas"),
@@ -42,7 +42,7 @@ def test_a_version_is_waited_for_until_it_is_served_and_through_a_restart_of_the
     ]
 
 
-def test_a_model_registered_just_now_is_deployed_by_the_version_that_it_got(script, store):
+def test_newly_registered_model_is_deployed_with_its_assigned_version(script, store):
     store.releases = [{**release("staged", settled=True, goal="staging"), "version": 1}]
     code = """
         with platform.training_run() as run:
@@ -68,12 +68,12 @@ def test_a_model_registered_just_now_is_deployed_by_the_version_that_it_got(scri
         ),
     ],
 )
-def test_what_is_not_served_says_why(script, store, releases, output):
+def test_unsuccessful_deployment_reports_the_reason(script, store, releases, output):
     store.releases = releases
     _, err = deploy(script, store, 'platform.deploy("churn", version=3).wait(seconds=0.1)', fails=True)
     assert output in err.splitlines()[-1]
 
 
-def test_without_a_platform_it_says_how_to_name_one(script):
+def test_deploy_without_a_server_suggests_login(script):
     _, err = script('platform.deploy("churn")', fails=True)
     assert "platform login" in err.splitlines()[-1]

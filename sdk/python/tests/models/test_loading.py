@@ -1,10 +1,10 @@
-"""Registered models are loaded again: checked, cached for all processes, and never code of strangers unasked."""
+"""`load_model` verifies and caches downloads, and runs other users' code only if it is trusted."""
 
 from __future__ import annotations
 
 import pytest
 
-# A class of the script itself, and one of a module that another project has by the same name.
+# The model uses a class from the script, and one from a module whose name another project also uses.
 TRAIN = """
     import shapes
 
@@ -31,7 +31,7 @@ def adds(script, online):
     script(TRAIN, **online)
 
 
-def test_a_model_is_loaded_with_its_own_code_beside_other_code_of_the_same_names(script, store, online, adds):
+def test_model_code_is_isolated_from_modules_of_the_same_name(script, store, online, adds):
     (script.folder / "shapes.py").write_text("Number = 'of another project'\n")
     load = """
         import pickle
@@ -53,12 +53,12 @@ def test_a_model_is_loaded_with_its_own_code_beside_other_code_of_the_same_names
         "1",
     ]
     assert script(load, **online)[0].splitlines() == message
-    # The files are here now, and are not fetched again.
+    # The second load must use the cache.
     store.blobs.clear()
     assert script(load, **online)[0].splitlines() == message
 
 
-def test_code_of_somebody_else_runs_only_for_who_trusts_them(script, store, online, adds):
+def test_pickle_from_another_user_requires_trusted(script, store, online, adds):
     store.user = "bob"
     store.users = dict.fromkeys(store.runs(), "ada")
     out, _ = script(
@@ -78,7 +78,7 @@ def test_code_of_somebody_else_runs_only_for_who_trusts_them(script, store, onli
     ]
 
 
-def test_what_cannot_be_loaded_says_why_and_what_to_install(script, store, online, adds):
+def test_missing_packages_models_and_versions_are_reported(script, store, online, adds):
     (newest,) = (item for item in store.models["adds"] if item["version"] == 2)
     newest["files"] = [item for item in newest["files"] if item["path"] != "shapes.py"]
     out, _ = script(
@@ -102,7 +102,7 @@ def test_what_cannot_be_loaded_says_why_and_what_to_install(script, store, onlin
     ]
 
 
-def test_a_model_whose_package_is_missing_names_the_command(script, store, online):
+def test_missing_package_error_includes_the_pip_command(script, store, online):
     script(
         """
         from sklearn.tree import DecisionTreeClassifier

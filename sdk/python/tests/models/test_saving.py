@@ -102,12 +102,12 @@ def test_a_sklearn_model_can_be_loaded_again_from_what_was_stored(script, store,
     assert json.loads(blobs["example.json"]) == [[0.0, 1.0]]
 
 
-def test_versions_count_up(script, store, online):
+def test_version_numbers_increase(script, store, online):
     code = REGISTER.format(build="model = {'a': 1}", options='framework="pickle"')
     assert [script(code, **online)[0].split()[1] for _ in range(3)] == ["1", "2", "3"]
 
 
-def test_a_signature_is_read_off_an_array(script, store, online):
+def test_signature_is_inferred_from_an_array(script, store, online):
     build = FRAMEWORKS["sklearn"][1] + "\nimport numpy\nexample = numpy.array([[0.0, 1.0]] * 9)"
     script(REGISTER.format(build=build, options="example=example"), **online)
     manifest = store.models["a-model"][0]["manifest"]
@@ -115,14 +115,14 @@ def test_a_signature_is_read_off_an_array(script, store, online):
     assert manifest["signature"]["outputs"]["shape"] == [-1]
 
 
-def test_a_signature_is_read_off_a_table(script, store, online):
+def test_signature_is_inferred_from_a_dataframe(script, store, online):
     build = "import pandas\nmodel = [1]\nexample = pandas.DataFrame({'age': [1, 2], 'name': ['a', None]})"
     script(REGISTER.format(build=build, options='example=example, framework="pickle"'), **online)
     columns = store.models["a-model"][0]["manifest"]["signature"]["inputs"]["columns"]
     assert [column["name"] for column in columns] == ["age", "name"]
 
 
-def test_a_given_signature_is_kept_as_it_is(script, store, online):
+def test_explicit_signature_is_stored_unchanged(script, store, online):
     script(REGISTER.format(build="model = 1", options='framework="pickle", signature={"x": "float"}'), **online)
     assert store.models["a-model"][0]["manifest"]["signature"] == {"x": "float"}
 
@@ -161,7 +161,7 @@ def test_a_saved_file_is_registered_as_it_is(script, store, online):
         ),
     ],
 )
-def test_what_cannot_be_saved_says_what_could(script, build, options, message):
+def test_unsupported_model_is_rejected_with_advice(script, build, options, message):
     _, err = script(REGISTER.format(build=build, options=options), fails=True)
     assert message in err and "PlatformError" in err
 
@@ -188,12 +188,12 @@ model = Module()
 
 
 @pytest.mark.parametrize("name", ["", "Upper", "-first", "a/b", "a" * 64])
-def test_a_model_name_outside_the_grammar_is_refused(script, name):
+def test_invalid_model_name_is_rejected(script, name):
     _, err = script(f"platform.training_run().register_model(1, {name!r}, framework='pickle')", fails=True)
     assert "is not a model name; expected" in err
 
 
-def test_offline_a_model_is_pending_and_gets_its_version_by_sync(script, store):
+def test_offline_model_gets_its_version_after_sync(script, store):
     out, err = script(REGISTER.format(build="model = 1", options='framework="pickle"'))
     assert out.split() == ["a-model", "None"] and "gets its version when" in err
     script.sync(store)

@@ -1,4 +1,4 @@
-"""Requests that wait are answered together, and each as if it had come alone."""
+"""Queued requests are batched without changing their results."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from engineersofai_platform.server.model import PREDICTIONS, Model
 
 
 class Sums:
-    """Remembers what it was called with, and lets nobody past before it is told to."""
+    """A model that records its batch sizes, and blocks until `gate` is set."""
 
     def __init__(self):
         self.calls, self.started, self.gate = [], threading.Event(), threading.Event()
@@ -37,7 +37,7 @@ def model_of(predict, example, is_batch_invariant=True):
 
 
 def request_all(sums, requests, **options):
-    """Answers to requests of which the first is being answered when the others come."""
+    """Sends the first request, queues the others while it runs, and returns all results."""
     sums.gate.set()
     model = model_of(sums.predict, [[1.0, 2.0]], **options)
     model.warm_up()
@@ -65,14 +65,14 @@ def request_all(sums, requests, **options):
     return asyncio.run(run())
 
 
-def test_all_that_waits_is_answered_by_the_next_call():
+def test_queued_requests_share_one_batch():
     sums, requests = Sums(), [[[index, 1.0]] * (1 + index % 3) for index in range(20)]
     answers = request_all(sums, requests)
     assert answers == [[index + 1.0] * (1 + index % 3) for index in range(20)]
     assert sums.calls == [1, sum(map(len, requests)) - 1]
 
 
-def test_the_rows_of_a_caller_who_has_left_never_reach_the_model(monkeypatch):
+def test_disconnected_request_never_reaches_the_model(monkeypatch):
     monkeypatch.setattr(batching, "DISCONNECT_CHECK_SECONDS", 0)
     sums = Sums()
     model = model_of(sums.predict, [[1.0, 2.0]])
@@ -103,7 +103,7 @@ def test_the_rows_of_a_caller_who_has_left_never_reach_the_model(monkeypatch):
     assert sums.calls == [1, 2]
 
 
-def test_a_row_that_the_model_does_not_take_fails_its_own_request_alone():
+def test_bad_row_fails_only_its_own_request():
     sums, requests = Sums(), [[[index, 1.0]] for index in range(16)]
     requests[5] = [[-1.0, 1.0]]
     answers = request_all(sums, requests)
@@ -112,19 +112,19 @@ def test_a_row_that_the_model_does_not_take_fails_its_own_request_alone():
     assert len(sums.calls) < 12, "not each by itself"
 
 
-def test_rows_of_different_shapes_go_apart():
+def test_different_shapes_are_batched_separately():
     sums = Sums()
     answers = request_all(sums, [[[1.0]], [[1.0, 2.0]], [[1.0, 2.0, 3.0]], [[2.0, 2.0]]])
     assert answers == [[1.0], [3.0], [6.0], [4.0]] and sums.calls == [1, 2, 1]
 
 
-def test_a_model_that_is_not_known_to_answer_rows_alone_is_asked_for_each_request():
+def test_model_that_is_not_batch_invariant_is_called_per_request():
     sums = Sums()
     assert request_all(sums, [[[1.0, 2.0]]] * 4, is_batch_invariant=False) == [[3.0]] * 4
     assert sums.calls == [1] * 4
 
 
-def test_a_model_that_hangs_takes_no_more_requests_and_one_that_is_only_busy_does():
+def test_stalled_model_rejects_requests_but_busy_model_does_not():
     from engineersofai_platform.server.api.service import STALL_MIN_REQUESTS, Service, Unavailable
 
     serving = Service(concurrency=1, max_body_bytes=1, drift_seconds=0)
@@ -149,7 +149,7 @@ def test_a_model_that_hangs_takes_no_more_requests_and_one_that_is_only_busy_doe
         (lambda rows: numpy.zeros(len(rows)), False),
     ],
 )
-def test_a_network_is_tried_for_whether_rows_change_each_others_answers(predict, does):
+def test_warm_up_detects_whether_batching_changes_predictions(predict, does):
     model = model_of(predict, [[1.0, 2.0]], is_batch_invariant=None)
     model.warm_up()
     assert (model.max_batch_rows > 1) == does

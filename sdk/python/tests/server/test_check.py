@@ -1,4 +1,4 @@
-"""A model is tried before it is deployed: what is broken about it is told in words, whatever it does."""
+"""Pre-deployment validation reports a clear reason for every kind of broken model."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ class Model:
 
 @pytest.fixture
 def validate(script, tmp_path):
-    """Tries a model whose class is made by this code: exit code and lines."""
+    """Validates a model that is given as source code. Returns the exit code and output lines."""
 
     def run_check(code, *arguments, example="[[1, 2], [3, 4]]", outputs=None, memory_mib=None, saved=None, **variables):
         folder = tmp_path / "model"
         (folder / "source").mkdir(parents=True, exist_ok=True)
         (folder / "source" / "served.py").write_text(code)
-        # "Find served.Model, and call it with nothing."
+        # A pickle that calls `served.Model()`.
         (folder / "model.pkl").write_bytes(b"cserved\nModel\n)R.")
         (folder / "example.json").write_text(example or "")
         manifest = {
@@ -55,7 +55,7 @@ def validate(script, tmp_path):
     return run_check
 
 
-def test_a_sound_model_passes_and_its_figures_are_recorded(validate, tmp_path, store, online):
+def test_valid_model_passes_and_metrics_are_recorded(validate, tmp_path, store, online):
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "test_model.py").write_text(
         "import os, pytest\n"
@@ -73,14 +73,14 @@ def test_a_sound_model_passes_and_its_figures_are_recorded(validate, tmp_path, s
     assert store.records(kind="close")[0]["status"] == "finished"
 
 
-def test_a_model_without_example_is_tried_with_a_row_made_up_for_it(validate):
+def test_model_without_example_is_probed_with_a_synthetic_row(validate):
     code, lines = validate(VALID_MODEL, example=None)
     assert code == 0, validate.stderr
     assert "answers a synthetic row (no example was registered) with numbers of shape [1]" in lines
     assert any(line.startswith("no tests") for line in lines)
 
 
-def test_a_model_that_nobody_can_try_is_refused_with_what_to_do(validate):
+def test_model_that_cannot_be_probed_fails_with_advice(validate):
     code, lines = validate(
         "class Model:\n    def predict(self, table):\n        return table['when'].year", example=None
     )
@@ -99,14 +99,14 @@ def test_a_model_that_nobody_can_try_is_refused_with_what_to_do(validate):
             "failed: the model's process was killed (SIGKILL; most likely memory ran out) while loading",
         ),
         ("import ctypes\nctypes.string_at(0)", "failed: the model's process crashed (SIGSEGV) while loading"),
-        # Native code that never returns and lets no other thread run.
+        # Native code that holds the GIL and never returns.
         (
             "import re\nre.match('(a+)+$', 'a' * 64 + 'b')",
             "failed: the model took too long to load (given more than 3 s, allowed 3 s)",
         ),
     ],
 )
-def test_a_model_that_ends_or_holds_its_process_while_it_is_loaded_is_told_of(validate, code, message):
+def test_crash_or_hang_during_loading_is_reported(validate, code, message):
     assert validate(code, "--ready-within", "3" if "re.match" in code else "60") == (1, [message])
     if "SIGSEGV" in message or "ready" in message:
         assert "served.py" in validate.stderr, "the log shows where"
@@ -121,7 +121,7 @@ def test_a_model_that_ends_or_holds_its_process_while_it_is_loaded_is_told_of(va
     ],
 )
 @pytest.mark.system
-def test_a_checkpoint_of_pytorch_that_is_no_model_harms_its_own_process_alone(validate, tmp_path, bomb, message):
+def test_malicious_pytorch_file_affects_only_the_child_process(validate, tmp_path, bomb, message):
     import torch
 
     class Bomb:
@@ -135,13 +135,13 @@ def test_a_checkpoint_of_pytorch_that_is_no_model_harms_its_own_process_alone(va
     assert code == 1 and line.startswith("failed: " + message), validate.stderr
 
 
-def test_a_model_that_wants_all_memory_ends_alone(validate):
+def test_out_of_memory_during_loading_is_reported(validate):
     hoards = "hoard = []\nwhile True:\n    hoard.append(bytearray(1 << 24))"
     code, lines = validate(hoards, memory_mib=1024)
     assert (code, lines) == (1, ["failed: the model cannot be loaded: MemoryError"]), validate.stderr
 
 
-def test_a_model_that_prints_a_gigabyte_has_a_log_that_ends(validate):
+def test_excessive_output_is_truncated(validate):
     prints = (
         "import sys\nfor _ in range(1024):\n    sys.stdout.write('x' * (1 << 20))\nprint()\nraise ValueError('dry')"
     )
@@ -150,7 +150,7 @@ def test_a_model_that_prints_a_gigabyte_has_a_log_that_ends(validate):
     assert len(validate.stderr) < 70_000 and "the rest is left out" in validate.stderr
 
 
-def test_what_a_model_answers_wrongly_fails_it(validate):
+def test_crash_exception_or_wrong_output_type_fails_validation(validate):
     third = """
 import os
 class Model:
@@ -170,15 +170,15 @@ class Model:
     assert (code, lines[-1]) == (1, f"failed: the output does not match the signature ({message})")
 
 
-def test_memory_that_grows_with_each_request_fails_it(validate):
+def test_memory_leak_fails_validation(validate):
     keeps = "kept = []\nclass Model:\n    def predict(self, rows):\n        kept.append(b'x' * (1 << 19))\n        return rows"
     code, lines = validate(keeps)
     assert code == 1 and lines[-1].startswith("failed: memory grows with each request (given 5"), lines
     assert lines[-1].endswith(", allowed 64 KiB)")
 
 
-def test_memory_that_a_model_gives_back_counts(validate, store, online):
-    """It is there for a moment, and so must the reservation be."""
+def test_peak_memory_includes_freed_allocations(validate, store, online):
+    """The reservation must cover temporary allocations too."""
     needs = VALID_MODEL.replace("        return", "        work = bytearray(100 << 20)\n        return")
     code, lines = validate(needs, **online)
     assert code == 0, validate.stderr
@@ -187,7 +187,7 @@ def test_memory_that_a_model_gives_back_counts(validate, store, online):
     assert memory_mib > 100
 
 
-def test_a_limit_that_is_passed_fails_it_with_both_figures(validate):
+def test_exceeded_limit_reports_actual_and_allowed_values(validate):
     code, lines = validate(VALID_MODEL, "--latency-p99-ms", "0.001")
     assert code == 1 and lines[-1].startswith("failed: the p99 latency is too high (given ")
     assert lines[-1].endswith(" ms, allowed 0.001 ms)")
@@ -196,7 +196,7 @@ def test_a_limit_that_is_passed_fails_it_with_both_figures(validate):
 
 
 class Recorded:
-    """Metrics as a run would take them."""
+    """A fake run that stores the logged metrics."""
 
     def log_metrics(self, metrics):
         self.metrics = metrics
@@ -212,7 +212,7 @@ class Recorded:
         ("time.sleep(3600)", 0, r"the tests timed out \(given more than 1 s, allowed 1 s\)"),
     ],
 )
-def test_the_tests_of_the_project_are_run_and_counted(tmp_path, monkeypatch, has_pytest, body, passed, message):
+def test_project_tests_are_run_and_counted(tmp_path, monkeypatch, has_pytest, body, passed, message):
     if not has_pytest:
         monkeypatch.setitem(sys.modules, "pytest", None)
     (tmp_path / "tests").mkdir()
@@ -229,7 +229,7 @@ def test_the_tests_of_the_project_are_run_and_counted(tmp_path, monkeypatch, has
     assert run.metrics == {"tests_passed": passed, "tests_total": 2 if passed else 0}
 
 
-def test_an_answer_fits_what_the_signature_says():
+def test_outputs_are_checked_against_the_signature():
     numbers = {"kind": "tensor", "dtype": "float32", "shape": [-1, 2]}
     for answer, outputs, does in [
         ([[1.0, 2.0]], numbers, True),

@@ -1,4 +1,4 @@
-"""Whether what a model is asked has moved away from what it was trained on: kept, compared and told."""
+"""Drift monitoring: reference distributions, statistics and reporting."""
 
 from __future__ import annotations
 
@@ -26,27 +26,27 @@ def column(values):
     return drift_reference.column("x", values)
 
 
-def test_a_column_of_numbers_is_kept_as_its_deciles():
+def test_numeric_column_is_binned_by_deciles():
     described = column([float(number) for number in range(1, 101)])
     assert described["edges"] == [10.0, 20.0, 30.0, 40.0, 50.0, 60.0, 70.0, 80.0, 90.0]
     assert described["shares"] == [0.1] * 10 + [0.0]
 
 
-def test_a_value_that_many_rows_share_has_a_bin_of_its_own():
+def test_frequent_value_gets_its_own_bin():
     described = column([0.0] * 60 + [None] * 10 + [float(number) for number in range(1, 31)])
     description = dict(zip(drift_reference.bins(described), described["shares"]))
     assert (description["values below 0"], description["0"], description["missing values"]) == (0.0, 0.6, 0.1)
-    # A column that never changed is seen to change.
+    # Drift is detected in a column that was constant in training.
     assert drift.compare(column([7] * 1000), [6] * 500).index > 5
 
 
-def test_categories_are_the_most_frequent_values_and_no_name_of_a_person():
+def test_only_frequent_categories_are_stored():
     described = column(["red"] * 600 + ["blue"] * 300 + [f"person {number}" for number in range(100)])
     assert (described["values"], described["shares"]) == (["red", "blue"], [0.6, 0.3, 0.1, 0.0])
     assert not drift_reference.is_monitored(column([f"person {number}" for number in range(200)]))
 
 
-def test_a_reference_is_small_however_large_its_table():
+def test_reference_size_is_bounded():
     profile = drift_reference.profile(numpy.random.default_rng(1).random((300_000, 20)))
     assert profile["rows"] == 300_000 and profile["inputs"][3]["count"] == 10_000
     assert len(json.dumps(profile)) < 600_000
@@ -54,7 +54,7 @@ def test_a_reference_is_small_however_large_its_table():
     assert len(wide["inputs"]) == drift_reference.MAX_COLUMNS
 
 
-def test_tables_arrays_and_rows_are_understood_alike():
+def test_tables_arrays_and_lists_give_the_same_reference():
     rows = [[number / 7, number % 3] for number in range(200)]
     table = pandas.DataFrame(rows, columns=["a", "b"])
     table["learned"] = "yes"
@@ -69,7 +69,7 @@ def test_tables_arrays_and_rows_are_understood_alike():
     assert drift_reference.profile(sparse.csr_matrix(numpy.array(rows)))["inputs"] == listed[1]
 
 
-def test_what_cannot_be_a_reference_is_refused_with_what_can():
+def test_invalid_reference_is_rejected():
     table = pandas.DataFrame({"a": range(200)})
     for given, example, description in [
         (7, None, "reference is int; expected a DataFrame"),
@@ -88,14 +88,14 @@ def test_what_cannot_be_a_reference_is_refused_with_what_can():
             drift_reference.profile(given, example=example)
 
 
-def test_the_stability_index_is_that_of_a_known_example():
+def test_psi_matches_a_known_value():
     # (0.3 - 0.5) ln(0.3 / 0.5) + (0.7 - 0.5) ln(0.7 / 0.5)
     assert drift.population_stability_index([50, 50], [30, 70]) == pytest.approx(0.169460, abs=1e-6)
     assert drift.population_stability_index([50, 50, 0], [5, 5, 0]) == 0.0
     assert drift.population_stability_index([100, 0], [50, 50]) > drift.PSI_DRIFT
 
 
-def test_each_test_agrees_with_scipy():
+def test_statistics_match_scipy():
     for size, shift in [(200, 0.0), (700, 1.0), (1000, 3.0)]:
         first, second = sorted(NUMBERS[:900]), sorted(value + shift for value in NUMBERS[900 : 900 + size])
         expected = stats.ks_2samp(first, second)
@@ -109,7 +109,7 @@ def test_each_test_agrees_with_scipy():
         assert drift.jensen_shannon(first, second) == pytest.approx(distance.jensenshannon(first, second, base=2))
 
 
-def test_the_test_fits_the_number_of_rows_and_the_words_say_what_has_changed():
+def test_statistic_depends_on_sample_size_and_change_is_described():
     numbers, colours = column(NUMBERS), column(["red"] * 700 + ["blue"] * 300)
     few, many = drift.compare(numbers, NUMBERS[:500]), drift.compare(numbers, [value + 20 for value in NUMBERS[:1500]])
     assert (few.test, many.test) == ("kolmogorov_smirnov", "wasserstein")
@@ -120,13 +120,13 @@ def test_the_test_fits_the_number_of_rows_and_the_words_say_what_has_changed():
     assert many.description == "100 % are 'blue' instead of 30 %"
 
 
-def test_chance_alone_moves_no_column():
+def test_sampling_noise_is_not_reported_as_drift():
     described = column(NUMBERS)
     indices = [drift.compare(described, CHANCE.sample(NUMBERS, 200)).index for _ in range(200)]
     assert max(indices) < drift.PSI_DRIFT
 
 
-def test_every_row_is_as_likely_to_be_kept():
+def test_reservoir_sample_is_uniform():
     halves = [0, 0]
     for seed in range(40):
         sample = drift_monitor.Reservoir([], capacity=100, seed=seed)
@@ -136,11 +136,11 @@ def test_every_row_is_as_likely_to_be_kept():
         assert len(retained) == 100 and sample.take(1) == []
         for row, _ in retained:
             halves[row >= 2500] += 1
-    # 4000 rows: the deviation of one half is 32.
+    # With 4,000 sampled rows, the count in one half has a standard deviation of 32.
     assert abs(halves[0] - 2000) < 130
 
 
-def test_a_caller_cannot_fill_the_memory():
+def test_reservoir_truncates_large_values():
     sample = drift_monitor.Reservoir(["a"])
     long = "x" * 10_000
     sample.add([{"a": long, "b": long}, [long] * 1000, [[long]], 10**4000], [long, None, {"a": long}, {"b": long}])
@@ -154,7 +154,7 @@ def incomes(tmp_path):
     return registered(tmp_path, model, example=people[:3], reference=people)
 
 
-def test_a_replica_tells_its_run_prometheus_and_its_log_which_column_has_moved(incomes, tmp_path):
+def test_drift_is_reported_to_run_prometheus_and_log(incomes, tmp_path):
     spool = tmp_path / "spool"
     server = Server(
         incomes,
@@ -189,8 +189,8 @@ def test_a_replica_tells_its_run_prometheus_and_its_log_which_column_has_moved(i
     assert points["drift/kolmogorov_smirnov/income"] < 0.001 < points["drift/kolmogorov_smirnov/age"]
 
 
-def test_a_look_that_is_under_way_when_the_server_stops_is_told(incomes, script):
-    """The figures of the last minute would be missing otherwise."""
+def test_shutdown_finishes_the_drift_check_in_progress(incomes, script):
+    """Otherwise the metrics of the last minute would be lost."""
     script(
         f"""
         import json, os, threading
@@ -227,7 +227,7 @@ def test_a_look_that_is_under_way_when_the_server_stops_is_told(incomes, script)
     assert any("drift/moved" in path.read_text() for path in script.spool.rglob("*.ndjson"))
 
 
-def test_without_a_reference_a_model_is_registered_as_ever(tmp_path):
+def test_reference_is_optional_unless_reference_answers_are_given(tmp_path):
     manifest = json.loads((registered(tmp_path, 1, framework="pickle") / "manifest.json").read_text())
     assert "reference" not in manifest
     with pytest.raises(PlatformError, match="give reference= too"):

@@ -42,7 +42,7 @@ def classifier(kind):
 
 
 @pytest.mark.parametrize("kind", ["bert", "roberta", "electra"])
-def test_an_encoder_gives_the_same_scores(kind):
+def test_optimized_encoder_gives_the_same_scores(kind):
     import torch
 
     original, tokenizer = classifier(kind), bert_tokenizer()
@@ -66,7 +66,7 @@ def test_padding_is_not_computed_and_the_last_layer_computes_one_token_of_each_t
 
     monkeypatch.setattr(torch.nn.functional, "linear", counted)
     logits_of(model, tokenizer, ["bad", "a bad bad film"])
-    # Six in each layer, then the pooler and the classifier. The texts have 3 and 6 tokens.
+    # Six linear layers per block, then the pooler and the classifier. The texts have 3 and 6 tokens.
     assert rows == [9] * 9 + [2] * 5
 
 
@@ -89,7 +89,7 @@ def test_a_mask_that_hides_the_first_token_is_obeyed():
         pytest.param("xlnet", id="tokens are the first axis"),
     ],
 )
-def test_a_network_that_would_answer_otherwise_stays_as_it_is(kind):
+def test_incompatible_architectures_are_left_unchanged(kind):
     model = classifier(kind)
     assert not optimize(model, bert_tokenizer())
     assert not [module for module in model.modules() if "forward" in vars(module) or module._forward_pre_hooks]

@@ -1,4 +1,4 @@
-"""A forest whose trees are asked directly answers and refuses exactly as before."""
+"""The fast path for forests gives the same predictions and errors as scikit-learn."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def fitted(name, targets):
 
 @pytest.mark.parametrize("count", [1, 64, MAX_ROWS + 1])
 @pytest.mark.parametrize("kind", ["RandomForest", "ExtraTrees"])
-def test_every_digit_is_the_same(kind, count):
+def test_predictions_are_bit_identical(kind, count):
     for name, targets, methods in (
         ("Classifier", LABELS, ["predict", "predict_proba"]),
         ("Regressor", NUMBERS, ["predict"]),
@@ -33,7 +33,7 @@ def test_every_digit_is_the_same(kind, count):
             assert getattr(direct, method)(ROWS[-count:]).tolist() == getattr(original, method)(ROWS[-count:]).tolist()
 
 
-def test_the_last_step_of_a_pipeline_takes_the_shortcut():
+def test_last_pipeline_step_is_optimized():
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import StandardScaler
 
@@ -43,7 +43,7 @@ def test_the_last_step_of_a_pipeline_takes_the_shortcut():
     assert pipeline.predict(ROWS[-50:]).tolist() == expected
 
 
-def test_wrong_rows_are_refused_as_before():
+def test_invalid_rows_still_raise():
     forest = fitted("RandomForestClassifier", LABELS)
     assert optimize(forest)
     with pytest.raises(ValueError, match="4 features"):
@@ -52,7 +52,7 @@ def test_wrong_rows_are_refused_as_before():
         forest.predict([[float("inf")] * 5])
 
 
-def test_other_models_and_forests_that_answer_otherwise_stay_as_they_are():
+def test_unsupported_models_are_left_unchanged():
     assert not optimize(fitted("GradientBoostingRegressor", NUMBERS))
     assert not optimize(fitted("RandomForestRegressor", ROWS[:, :2]))
     changed = fitted("RandomForestRegressor", NUMBERS)

@@ -1,6 +1,6 @@
-"""Models as people save them: each is registered, served, asked by its URL, and compared with itself in Python.
+"""Registers and serves many kinds of models, and compares their HTTP predictions with direct calls.
 
-One process serves them all, because most of the time of a small model is that of importing its framework.
+One process serves them all, because importing the frameworks takes most of the time.
 """
 
 from __future__ import annotations
@@ -31,14 +31,13 @@ from engineersofai_platform.server.api.application import application
 from engineersofai_platform.server.api.service import Service
 from engineersofai_platform.server.backends import question_answering
 
-# As `serving.registered` names its model.
+# The model name that `serving.registered` uses.
 NAME = "churn"
 KINDS = {}
 
 
 def kind(*needs):
-    """Adds a kind of model. Its function returns the model, rows as a caller writes them, what the model answers in
-    Python, and options of the registration."""
+    """Registers a test case, which returns (model, request rows, expected predictions[, registration options])."""
 
     def add(make):
         KINDS[make.__name__] = (needs, make)
@@ -48,7 +47,7 @@ def kind(*needs):
 
 
 class Url:
-    """A model that is served at a URL of this process."""
+    """Serves a model from a thread of this process."""
 
     def __init__(self, folder, model=None):
         self.folder = str(folder)
@@ -141,7 +140,7 @@ def sklearn_pipeline_of_columns():
         (OneHotEncoder(), ["town"]), (StandardScaler(), ["age"]), (TfidfVectorizer(), "said")
     )
     model = make_pipeline(columns, LogisticRegression(max_iter=1000)).fit(PEOPLE, STAYS)
-    # The column that it was fitted with and does not use may be left out.
+    # Requests may omit a training column that the model does not use.
     rows = [{"town": "ulm", "age": 20, "said": "bad"}, {"town": "graz", "age": 78, "said": "good"}]
     return model, rows, model.predict(request_table(rows))
 
@@ -178,7 +177,7 @@ def sklearn_fractions_of_whole_numbers():
 
 @kind()
 def sklearn_true_and_false():
-    """Fitted with numbers and booleans, of which it only keeps the names."""
+    """Fitted on numbers and booleans. The model records only the column names."""
     from sklearn.linear_model import LinearRegression
 
     people = PEOPLE[["age"]].assign(is_new=PEOPLE.index % 3 == 0)
@@ -302,7 +301,7 @@ def xgboost_booster():
 def lightgbm_classifier():
     import lightgbm
 
-    # A column that is the same everywhere leaves no trace in the trees, and its categories stay.
+    # A constant column does not appear in the trees, but its categories are still stored.
     people = pandas.DataFrame({"land": ["de"] * 60, "age": PEOPLE["age"], "town": PEOPLE["town"]})
     people = people.astype({"land": "category", "town": "category"})
     model = lightgbm.LGBMClassifier(n_estimators=5, min_child_samples=2, verbose=-1).fit(people, STAYS)
@@ -369,7 +368,7 @@ def onnx_graph():
 
 @model
 class Ages:
-    """Wants a table, and answers with one."""
+    """Takes and returns a DataFrame."""
 
     def predict(self, table):
         return pandas.DataFrame({"born": 2020 - table["age"], "is_old": table["age"] > 50})
@@ -383,7 +382,7 @@ def own_class_of_tables():
 
 @model
 class Question:
-    """Takes one record, and no list of them."""
+    """Takes a single record instead of a list."""
 
     def predict(self, record):
         return {"text": record["question"].upper(), "words": len(record["question"].split())}
@@ -411,7 +410,7 @@ def keras_layers_of_ones_own():
     import keras
 
     class Doubles(keras.layers.Layer):
-        """Found again by its name alone."""
+        """A custom layer, which Keras saves only by name."""
 
         def call(self, rows):
             return rows * 2
@@ -568,19 +567,18 @@ def transformers_questions():
     import transformers
 
     model, tokenizer = bert("BertForQuestionAnswering")
-    # Longer than what is read at once, and with a word that comes twice.
+    # A context that is longer than one window, with a repeated word.
     row = {"question": "good film", "context": " ".join(["a good bad film", *WORDS[9:]])}
     own = question_answering.make_answerer(model, tokenizer)(**row)
     try:
         pipeline = transformers.pipeline("question-answering", model=model, tokenizer=tokenizer, device="cpu")
     except KeyError:
-        # The fifth release has none, and the network still answers.
+        # Transformers 5 has no such pipeline, but the model can still be served.
         return model, [row], [own], {"tokenizer": tokenizer}
     assert approx_equal(own, pipeline(**row)), (own, pipeline(**row))
     return pipeline, [row], [pipeline(**row)]
 
 
-# The PyTorch that Transformers generates with on Python 3.11 has this module as well.
 @kind("torch", "transformers")
 def transformers_generator():
     import torch
@@ -607,7 +605,7 @@ def transformers_half_precision():
 
 @kind("torch", "transformers")
 def transformers_chats():
-    """Rows may be conversations, where the tokenizer knows how to write them."""
+    """Rows can be conversations if the tokenizer has a chat template."""
     pipeline, _, _ = transformers_generator()
     pipeline.tokenizer.chat_template = "{% for one in messages %}{{ one['content'] }} {% endfor %}"
     chats = [[{"role": "user", "content": text}] for text in ("a good", "film")]
@@ -626,7 +624,7 @@ def vision(kind):
 
 
 def red_picture():
-    """As Pillow has it, and as JSON does."""
+    """Returns a red image, as a PIL object and as base64."""
     import PIL.Image
 
     red = PIL.Image.new("RGB", (40, 40), (200, 10, 10))
@@ -712,7 +710,7 @@ def sentence_embeddings():
 
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("name", [needing(name, *needs) for name, (needs, _) in KINDS.items()])
-def test_a_url_answers_what_the_model_answers(serve, name):
+def test_served_predictions_match_direct_predictions(serve, name):
     _, make = KINDS[name]
     model, rows, wanted, *options = make()
     url = serve(model, **(options[0] if options else {}))
@@ -722,16 +720,16 @@ def test_a_url_answers_what_the_model_answers(serve, name):
     wanted = signatures.plain(wanted)
     assert approx_equal(answer["predictions"], wanted), f"{answer['predictions']} instead of {wanted}"
     assert_load_model_agrees(url, rows, random.Random(name))
-    # What it shows as an example is answered as well.
+    # The server's own example must work too.
     status, response = url.request(b"", "/example")
     assert status == 200, response
     inputs = tensors_of(rows, url)
     if not inputs:
-        # Nobody knows what a function takes.
+        # A plain function has no input signature.
         return
     status, response = url.request({"inputs": inputs}, f"/v2/models/{NAME}/infer")
     assert status == 200, response
-    # What it says of its answers is what comes.
+    # The outputs must match the model's metadata.
     _, described = url.request(b"", f"/v2/models/{NAME}", "GET")
     named = [(item["name"], item["datatype"]) for item in described["outputs"] if item["name"] != "predict_proba"]
     assert [(item["name"], item["datatype"]) for item in response["outputs"]] == named
@@ -740,14 +738,14 @@ def test_a_url_answers_what_the_model_answers(serve, name):
 
 
 def tensors_of(rows, url):
-    """Rows as the Open Inference Protocol has them, by what the model says of its inputs."""
+    """Converts rows to Open Inference Protocol tensors, following the model's metadata."""
     status, response = url.request(b"", f"/v2/models/{NAME}", "GET")
     assert status == 200 and response["outputs"], response
     if not response["inputs"] or isinstance(rows[0], list) and isinstance(rows[0][0], dict):
-        # A conversation is no tensor.
+        # Conversations cannot be sent as tensors.
         return []
     if isinstance(rows[0], dict) and len(response["inputs"]) > 1:
-        # LightGBM has underscores for spaces.
+        # LightGBM replaces spaces in names with underscores.
         rows = [{name.replace(" ", "_"): value for name, value in row.items()} for row in rows]
         columns = [(item, [row.get(item["name"]) for row in rows]) for item in response["inputs"]]
         return [{**item, "shape": [len(rows)], "data": values} for item, values in columns]
@@ -756,14 +754,14 @@ def tensors_of(rows, url):
 
 
 def flat(value):
-    """The values of an answer one after the other; an object is one."""
+    """Flattens a prediction. A record counts as one value."""
     if isinstance(value, dict) and all(isinstance(item, list) for item in value.values()):
         value = list(value.values())
     return [item for part in value for item in flat(part)] if isinstance(value, list) else [value]
 
 
 def read(value):
-    """What a tensor has as text may be JSON."""
+    """Decodes a tensor's string element if it is JSON."""
     try:
         return json.loads(value) if isinstance(value, str) else value
     except ValueError:

@@ -54,7 +54,7 @@ def random_table(seed, rows):
 
 @model
 class Echo:
-    """Predicts what it was given, with the types."""
+    """Returns its input rows and their dtypes."""
 
     def predict(self, table):
         return [repr((row, list(table.dtypes))) for row in table.itertuples(index=False)]
@@ -150,7 +150,7 @@ def test_the_reference_is_matched_to_an_inferred_signature(tmp_path, form):
 
 
 @pytest.mark.parametrize("skew", [0, 1])
-def test_rare_categories_are_watched_without_being_stored(skew):
+def test_rare_categories_are_monitored_without_being_stored(skew):
     rng, weights = random.Random(skew), [rank**-skew for rank in range(1, 201)]
     reference = drift_reference.column("shop", rng.choices(SHOPS, weights, k=5000))
     assert "shop 150" not in json.dumps(reference)

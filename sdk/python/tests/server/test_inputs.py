@@ -1,4 +1,4 @@
-"""Values of requests are read as what was meant, or refused with what is allowed: never as something else."""
+"""Request values are either converted correctly or rejected, and never misinterpreted."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from engineersofai_platform.server.schema import dates, inputs
 
 
 def read(example, *values):
-    """Values of one column, as a model with this example of it is given them."""
+    """Converts values for a model whose only column has this example."""
     described = signatures.describe(pandas.DataFrame({"value": example}))
     return inputs.arrange([{"value": value} for value in values], described)["value"]
 
@@ -35,7 +35,7 @@ MAY = pandas.Timestamp("2009-05-01")
         1241136000000,
     ],
 )
-def test_every_way_of_writing_a_date_is_that_date(written):
+def test_supported_date_formats_are_parsed(written):
     column = read(pandas.to_datetime(["2001-02-03"]), written, None)
     assert list(column) == [MAY, pandas.NaT] and column.dtype.kind == "M"
 
@@ -45,19 +45,19 @@ def test_every_way_of_writing_a_date_is_that_date(written):
     ["01/02/2009", "13/02/2009", "01.02.2009", "May 1", "", "2009-13-01", "2009-02-30", "2009-05-01T00:00:00+02:00"]
     + [1241136000, 1241136000000000, 20090501, 0, True, ["2009-05-01"]],
 )
-def test_what_could_be_two_dates_is_refused(written):
+def test_ambiguous_or_invalid_dates_are_rejected(written):
     with pytest.raises(inputs.InvalidRequest, match="row 1: value is .*; it must be a date such as 2009-05-01"):
         read(pandas.to_datetime(["2001-02-03"]), written)
 
 
-def test_moments_are_in_the_time_zone_of_their_column():
+def test_timestamps_are_converted_to_the_column_time_zone():
     berlin = pandas.to_datetime(["2001-02-03"]).tz_localize("Europe/Berlin")
     noon = pandas.Timestamp("2009-05-01 12:00", tz="Europe/Berlin")
     column = read(berlin, "2009-05-01T12:00:00", "2009-05-01T10:00:00Z", "2009-05-01 12:00:00+02:00", 1241172000000)
     assert list(column) == [noon] * 4 and column.dtype == berlin.dtype
 
 
-def test_whole_numbers_of_an_example_are_no_rule_for_a_model_that_computes_with_floats():
+def test_float_models_accept_fractions_in_integer_columns():
     described = signatures.describe(pandas.DataFrame({"age": [25], "rooms": [3]}))
     input_schema = inputs.Inputs(described, accepts_floats=True)
     table = input_schema.build(
@@ -77,14 +77,14 @@ def test_a_duration_is_read_as_pandas_reads_it(written):
 
 
 @pytest.mark.parametrize("written", ["P", "PT", "P1M", "P1Y", "P1DT", "1 month", "", 5])
-def test_a_duration_of_no_certain_length_is_refused(written):
+def test_ambiguous_durations_are_rejected(written):
     with pytest.raises(
         inputs.InvalidRequest, match="row 1: value is .*; it must be a duration such as 1 days 02:30:00"
     ):
         read(pandas.to_timedelta(["1 days"]), written)
 
 
-def test_what_pandas_writes_as_json_comes_back():
+def test_pandas_json_round_trips():
     table = pandas.DataFrame(
         {
             "when": pandas.to_datetime(["2009-05-01 10:11:12.345", None]),
@@ -102,13 +102,13 @@ def test_what_pandas_writes_as_json_comes_back():
 
 
 @pytest.mark.parametrize("dtype", ["object", "string", "category"])
-def test_nan_is_a_missing_text(dtype):
+def test_nan_means_missing_in_text_columns(dtype):
     described = signatures.describe(pandas.DataFrame({"city": pandas.Series(["ulm"], dtype=dtype)}))
     assert inputs.arrange([{"city": float("nan")}], described)["city"].isna().all()
 
 
 @pytest.mark.parametrize("value", [7, 7.5, True, ["a"], {"a": 1}])
-def test_text_is_text(value):
+def test_text_columns_reject_other_types(value):
     for example in (["ulm", None], pandas.array(["ulm"], dtype="string")):
         with pytest.raises(inputs.InvalidRequest, match="it must be text"):
             read(example, value)
@@ -118,16 +118,16 @@ def test_text_is_text(value):
             inputs.arrange(rows, signatures.describe(example))
 
 
-def test_objects_are_what_the_example_held():
+def test_object_columns_are_converted_to_the_example_types():
     assert list(read([Decimal("1.5")], 2, "2.25")) == [Decimal("2"), Decimal("2.25")]
     assert list(read([datetime.date(2001, 2, 3)], "2009-05-01")) == [datetime.date(2009, 5, 1)]
     assert list(read([True, None], False, None)) == [False, None]
-    # What is missing is what was missing in the example: pandas reads NaN from files.
+    # Missing values follow the example. Here that is NaN, as pandas reads them from files.
     assert read(numpy.array(["ulm", numpy.nan], dtype=object), "ulm", None)[1] is not None
     assert list(read([[1], "mixed"], [1, 2], "text", {"a": 1})) == [[1, 2], "text", {"a": 1}]
 
 
-def test_null_is_what_is_missing_in_an_array():
+def test_null_becomes_nan_only_in_float_arrays():
     floats = {"kind": "tensor", "dtype": "float32", "shape": [-1, 2]}
     array = inputs.arrange([[1, None], [2.5, 3]], floats)
     assert array.dtype == "float32" and numpy.isnan(array[0, 1]) and array[1].tolist() == [2.5, 3.0]
@@ -138,17 +138,17 @@ def test_null_is_what_is_missing_in_an_array():
             inputs.arrange(rows, {"kind": "tensor", "dtype": "int64", "shape": [-1, 2]})
 
 
-def test_values_of_a_mixed_array_stay_what_they_are():
+def test_mixed_arrays_preserve_value_types():
     described = signatures.describe(numpy.array([["red", 3.5]], dtype=object))
     assert inputs.arrange([["blue", 4.5]], described).tolist() == [["blue", 4.5]]
 
 
-def test_a_table_made_of_an_array_keeps_the_numbers_that_name_its_columns():
+def test_integer_column_labels_are_preserved():
     table = pandas.DataFrame(numpy.ones((2, 2)))
     assert list(inputs.arrange([[1, 2]], signatures.describe(table)).columns) == [0, 1]
 
 
-def test_rows_come_in_every_form_that_clients_write():
+def test_all_request_formats_give_the_same_rows():
     table, rows = pandas.DataFrame({"age": [25, 70], "town": ["ulm", "bern"]}), [[25, "ulm"], [70, "bern"]]
     split, records = (json.loads(table.to_json(orient=form)) for form in ("split", "records"))
     for body in (
@@ -160,17 +160,17 @@ def test_rows_come_in_every_form_that_clients_write():
         inputs.rows_of({"columns": ["age", "town"], "data": [[25]]})
 
 
-def test_a_list_of_different_things_is_described_by_what_they_share():
+def test_mixed_list_is_described_by_its_common_type():
     assert signatures.describe([[1, 2.5], [3, 4]])["items"]["items"] == {"kind": "scalar", "dtype": "float"}
     assert signatures.describe([[25, "ulm"]])["items"] == {"kind": "list", "items": None, "alike": False}
     assert inputs.arrange([[25, "bern"]], signatures.describe([[25, "ulm"]])) == [[25, "bern"]]
-    # Earlier releases described the first item alone: nothing is refused by that.
+    # Signatures of earlier releases describe only the first item, and are not enforced.
     old = {"kind": "list", "items": {"kind": "list", "items": {"kind": "scalar", "dtype": "int"}}}
     assert inputs.arrange([[25, "bern"]], old) == [[25, "bern"]]
 
 
 class Fitted:
-    """Knows the names of its columns alone, as many preparations do."""
+    """Records its column names but not their types, like many preprocessors."""
 
     feature_names_in_ = numpy.array(["age", "town", "when"])
 
@@ -178,12 +178,12 @@ class Fitted:
         return [len(str(town)) for town in table["town"]] + 0 * (table["when"].dt.year + table["age"])
 
 
-def test_columns_of_which_nothing_is_known_are_found_by_trying(capsys):
+def test_unknown_column_types_are_inferred_by_probing(capsys):
     Fitted.__module__ = "sklearn.fitted"
     signature, rows = introspection.signature_of(Fitted(), "churn")
     assert [(item["name"], item["dtype"]) for item in signature["inputs"]["columns"]] == [
         ("age", "float64"),
-        # It takes whatever stands there.
+        # The model accepts any type in this column.
         ("town", "object"),
         ("when", "datetime64[ns]"),
     ]
@@ -194,14 +194,14 @@ def test_columns_of_which_nothing_is_known_are_found_by_trying(capsys):
     assert "has no known input signature (ZeroDivisionError: " in capsys.readouterr().err
 
 
-def test_categories_that_nobody_can_place_are_not_guessed():
+def test_lightgbm_ordered_categories_are_not_guessed():
     size = pandas.Categorical([1, 2, 3] * 20, ordered=True)
     table = pandas.DataFrame({"size": size, "town": pandas.Categorical(["ulm", "bern"] * 30)})
     model = lightgbm.LGBMRegressor(n_estimators=2, min_child_samples=2, verbose=-1).fit(table, list(range(60)))
     assert list(introspection.candidates(model)) == []
 
 
-def test_numbers_without_one_in_json_are_null_or_text():
+def test_nan_is_encoded_as_null_and_infinity_as_text():
     for given, wanted in [
         (numpy.array([[1.5, numpy.nan], [numpy.inf, 2]], dtype="float32"), [[1.5, None], ["inf", 2.0]]),
         (pandas.array([1, None], dtype="Int64"), [1, None]),
@@ -211,12 +211,12 @@ def test_numbers_without_one_in_json_are_null_or_text():
         assert signatures.plain(given) == wanted
 
 
-def test_answers_that_come_one_by_one_are_a_list():
+def test_iterators_are_encoded_as_lists():
     assert signatures.plain(2 * n for n in (1, 2)) == [2, 4] and signatures.plain(range(2)) == [0, 1]
     assert signatures.describe(n for n in (1, 2)) == signatures.describe([1, 2])
 
 
-def test_dates_of_answers_are_text():
+def test_dates_are_encoded_as_text():
     days = numpy.array(["2009-05-01", "NaT"], dtype="datetime64[ns]")
     assert signatures.plain(days) == ["2009-05-01T00:00:00.000000000", None]
     assert signatures.plain(pandas.Series(days)) == ["2009-05-01 00:00:00", None]

@@ -9,7 +9,7 @@ from engineersofai_platform.server.monitoring.drift_monitor import ReplicaMetric
 from engineersofai_platform.server.schema.inputs import InvalidRequest
 
 
-def test_the_live_accuracy_is_that_of_the_latest_rows_however_classes_are_written():
+def test_live_accuracy_uses_a_sliding_window_and_normalizes_labels():
     accuracy = labels.Accuracy(ReplicaMetrics(), CollectorRegistry())
     assert accuracy.add([1, 1, 0, {"label": "yes"}], ["1", True, 1.0, "yes"])["accuracy"] == 0.75
     measured = accuracy.add([0] * labels.MAX_ROWS, [1] * labels.MAX_ROWS)
@@ -22,7 +22,7 @@ def test_the_live_accuracy_is_that_of_the_latest_rows_however_classes_are_writte
     ("given", "message"),
     [([1], "2 rows and 1 labels"), ([1, None], "None is not a valid label"), (["yes", "no"], "no label is")],
 )
-def test_labels_that_cannot_be_compared_are_refused(given, message):
+def test_invalid_labels_are_rejected(given, message):
     with pytest.raises(InvalidRequest, match=message):
         labels.check(given, 2, [0, 1])
 

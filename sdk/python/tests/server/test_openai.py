@@ -1,4 +1,4 @@
-"""The routes of OpenAI's clients: a model writes and embeds by them as it does in Python."""
+"""The OpenAI-compatible routes give the same text and embeddings as direct calls."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TEXTS = {"kind": "list", "items": {"kind": "scalar", "dtype": "str"}, "alike": T
 
 
 class ByteTokenizer:
-    """A tokenizer whose tokens are letters, or halves of one."""
+    """A tokenizer whose tokens are UTF-8 bytes."""
 
     chat_template = "messages"
     pad_token_id = eos_token_id = 0
@@ -42,14 +42,14 @@ class ByteTokenizer:
 
 
 class FakeGenerator(generation.TextGenerator):
-    """Writes always the same, as a network would: one token after the other, until something ends it."""
+    """Generates a fixed text token by token, until it is stopped."""
 
     def __init__(self, text):
         self._model = type("Network", (), {"config": type("Config", (), {"max_position_embeddings": 64})})
         self._tokenizer, self._output = ByteTokenizer(), [*text.encode(), 0]
         self._config = type("Config", (), {"eos_token_id": 0})
         self.can_batch = True
-        # How many texts were written at once, each time, and what holds that up.
+        # The batch size of each call, and events with which tests pause generation.
         self.calls, self.started, self.gate = [], threading.Event(), threading.Event()
         self.gate.set()
 
@@ -64,7 +64,7 @@ class FakeGenerator(generation.TextGenerator):
         if [ord("!")] in prompts:
             raise ValueError("the model takes no '!'")
         streamer.put(numpy.array(prompts, dtype=object))
-        # Each goes on behind what it has said already.
+        # Each text continues after the tokens that it already has.
         output = [
             max(n for n in range(len(self._output)) if not n or item[-n:] == self._output[:n]) for item in prompts
         ]
@@ -77,7 +77,7 @@ class FakeGenerator(generation.TextGenerator):
 
 @pytest.fixture
 def url(monkeypatch):
-    """A model that embeds, and writes."""
+    """Serves a model that supports embeddings and generation."""
     monkeypatch.setenv("MODEL_NAME", "churn")
 
     def embed(texts):
@@ -90,7 +90,7 @@ def url(monkeypatch):
     made.close()
 
 
-def test_embeddings_are_what_the_model_gives(url):
+def test_embeddings_match_the_model_output(url):
     status, response = url.request({"model": "churn", "input": ["abc", "a"]}, "/v1/embeddings")
     assert status == 200, response
     assert [item["embedding"] for item in response["data"]] == [[3.0, 0.5], [1.0, 0.5]]
@@ -130,7 +130,7 @@ def test_truncation_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
         ({"prompt": "o", "max_tokens": 40, "stop": ["Welt", "neu"]}, "schöne ", "stop", 11),
     ],
 )
-def test_a_completion_ends_where_it_should_also_piece_by_piece(url, body, text, reason, tokens):
+def test_completion_honours_stops_and_limits_with_and_without_streaming(url, body, text, reason, tokens):
     status, response = url.request(body, "/v1/completions")
     assert status == 200, response
     (choice,) = response["choices"]
@@ -152,7 +152,7 @@ def streamed(url, path, body):
     return [json.loads(event.partition("data: ")[2]) for event in events]
 
 
-def test_a_chat_has_roles(url):
+def test_chat_completion_returns_an_assistant_message(url):
     messages = [{"role": "user", "content": [{"type": "text", "text": "hello"}]}]
     _, response = url.request({"messages": messages}, "/v1/chat/completions")
     assert response["choices"][0]["message"] == {"role": "assistant", "content": "schöne neue Welt"}
@@ -162,7 +162,7 @@ def test_a_chat_has_roles(url):
     assert "".join(item["choices"][0]["delta"].get("content", "") for item in others) == "schöne neue Welt"
 
 
-def test_a_model_is_found_by_its_name_and_a_stream_is_never_silent(url, monkeypatch):
+def test_model_lookup_and_stream_keep_alive(url, monkeypatch):
     assert url.request(b"", "/v1/models/churn", "GET")[1]["id"] == "churn"
     assert url.request(b"", "/v1/models/gpt", "GET")[0] == 404
     monkeypatch.setattr(openai, "KEEP_ALIVE_SECONDS", 0.01)
@@ -171,13 +171,13 @@ def test_a_model_is_found_by_its_name_and_a_stream_is_never_silent(url, monkeypa
     connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
     connection.request("POST", "/v1/completions", json.dumps({"prompt": "o", "stream": True}))
     answer = connection.getresponse()
-    # Before the model has said a word.
+    # The keep-alive arrives before the first token.
     assert answer.readline() == b": still writing\n"
     generator.gate.set()
     assert answer.read().endswith(b"data: [DONE]\n\n")
 
 
-def test_nothing_is_written_on_for_somebody_who_has_gone(url):
+def test_generation_stops_when_the_client_disconnects(url):
     generator = url.serving.model.predictor.language
     generator.gate.clear()
     connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
@@ -193,7 +193,7 @@ def test_nothing_is_written_on_for_somebody_who_has_gone(url):
 
 
 def request_during_generation(url, monkeypatch, bodies):
-    """The answers, and the limits of the requests in the order in which they were answered."""
+    """Returns the responses, and the requests' token limits in order of completion."""
     generator, calls, order = url.serving.model.predictor.language, url.serving.calls, []
     monkeypatch.setattr(generation, "DECODE_TO_PREFILL_RATIO", 0)
     complete = calls._complete
@@ -210,8 +210,8 @@ def request_during_generation(url, monkeypatch, bodies):
         return [answer.result()[1] for answer in answers], order
 
 
-def test_texts_join_one_that_is_under_way_and_each_is_answered_when_it_ends(url, monkeypatch):
-    # The last but one has other settings, and the last may not pass it.
+def test_requests_join_a_running_batch_and_finish_independently(url, monkeypatch):
+    # The fourth request has different settings, and the fifth must not overtake it.
     bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
     bodies += [{"prompt": "o", "max_tokens": 7, "temperature": 0}, {"prompt": "o", "max_tokens": 2}]
     answers, order = request_during_generation(url, monkeypatch, bodies)
@@ -222,14 +222,14 @@ def test_texts_join_one_that_is_under_way_and_each_is_answered_when_it_ends(url,
     assert url.serving.model.predictor.language.calls == [1, 3, 1, 1]
 
 
-def test_a_text_that_the_model_does_not_take_fails_alone(url, monkeypatch):
+def test_bad_prompt_fails_only_its_own_request(url, monkeypatch):
     bodies = [{"prompt": "o", "max_tokens": 18}, {"prompt": "!", "max_tokens": 5}]
     (started, rejected), _ = request_during_generation(url, monkeypatch, bodies)
     assert started["choices"][0]["text"] == "schöne neue Welt"
     assert "takes no '!'" in json.dumps(rejected)
 
 
-def test_nothing_joins_a_call_whose_settings_count_from_its_beginning(url, monkeypatch):
+def test_min_new_tokens_disables_continuous_batching(url, monkeypatch):
     generator = url.serving.model.predictor.language
     generator._config.min_new_tokens = 2
     bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
@@ -242,19 +242,19 @@ def test_nothing_joins_a_call_whose_settings_count_from_its_beginning(url, monke
     [
         ([10, 10, 10, 10], [6, 6, 6, 6], True),
         ([10, 10, 10, 10, 10], [6, 6, 6, 6, 6], False),
-        # Each is as long as the longest prompt with the longest answer.
+        # Every text counts as the longest prompt plus the longest output.
         ([28, 2], [2, 4], True),
         ([28, 2], [2, 5], False),
     ],
 )
-def test_texts_written_at_once_need_no_more_memory_than_one(lengths, limits, fits):
+def test_batch_must_fit_in_one_context_length(lengths, limits, fits):
     first, *others = (
         Generation([1] * length, limit, [], lambda text: None, threading.Event())
         for length, limit in zip(lengths, limits)
     )
     generator = FakeGenerator("a")
     assert generator.can_join([first], others) == fits
-    # Where words that were there already are avoided, none may be added to a prompt.
+    # With a repetition penalty, prompts must not be padded.
     generator._config.repetition_penalty = 1.1
     assert generator.can_join([first], others) == (fits and len(set(lengths)) == 1)
 
@@ -272,13 +272,13 @@ def test_texts_written_at_once_need_no_more_memory_than_one(lengths, limits, fit
         ("/v1/chat/completions", {"messages": [], "tools": [{}]}, 400, "tools is not supported here"),
     ],
 )
-def test_what_it_cannot_do_is_refused(url, path, body, status, message):
+def test_invalid_and_unsupported_options_are_rejected(url, path, body, status, message):
     given, response = url.request(body, path)
     assert given == status and message in response["error"]["message"], response
 
 
 @pytest.mark.system
-def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
+def test_served_completion_matches_the_transformers_pipeline(serve):  # noqa: F811
     import transformers
 
     pipeline, (prompt, *_), wanted = KINDS["transformers_generator"][1]()
@@ -291,13 +291,13 @@ def test_a_network_writes_what_it_writes_in_python(serve):  # noqa: F811
     assert url.serving.model.max_batch_rows > 1
     status, response = url.request({"prompt": prompt, "max_tokens": 4, "temperature": 0}, "/v1/completions")
     assert status == 200, response
-    # The pipeline forgets the space between the two, from its fifth release on.
+    # From Transformers 5 on, the pipeline drops the space between prompt and output.
     written = prompt + response["choices"][0]["text"]
     assert written.replace(" ", "") == wanted[0][0]["generated_text"].replace(" ", "")
 
 
 @pytest.mark.system
-def test_a_network_writes_the_same_when_another_text_joins(serve, monkeypatch):  # noqa: F811
+def test_joining_a_batch_does_not_change_generated_text(serve, monkeypatch):  # noqa: F811
     pipeline, (prompt, *_), _ = KINDS["transformers_generator"][1]()
     network = serve(pipeline).serving.model.predictor.language
     monkeypatch.setattr(generation, "DECODE_TO_PREFILL_RATIO", 0)

@@ -1,4 +1,4 @@
-"""`platform-server` as a process of its own, asked over HTTP as anybody would."""
+"""Tests `platform-server` as a subprocess, over HTTP."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def churn(tmp_path_factory):
     assert server.end()[0] == 0
 
 
-def test_rows_columns_and_tensors_are_answered_alike(churn):
+def test_rows_columns_and_tensors_give_the_same_predictions(churn):
     expected = ["stays", "leaves"]
     bodies = [
         [{"age": 25, "spent": 2.0}, {"spent": 9.5, "age": 65}],
@@ -74,19 +74,19 @@ def test_rows_columns_and_tensors_are_answered_alike(churn):
         ([{"age": "old", "spent": 2.0}], "row 1: age is text; it must be a number"),
         ([{"age": None, "spent": 2.0}], "the model rejected this input: Input X contains NaN"),
         ([{"age": 2**63, "spent": 2.0}], "row 1: age is 9223372036854775808; it must be an integer"),
-        # The column takes it, and the model does not.
+        # The signature allows null, but the model rejects it.
         ([{"age": 25, "spent": None}], "the model rejected this input: Input X contains NaN"),
         ({"columns": {"age": [1], "spent": []}}, "the columns differ in length (age: 1, spent: 0)"),
         ([7], "row 1 is a number; give an object or a list with age, spent"),
     ],
 )
-def test_an_input_that_does_not_fit_is_refused_with_what_is_allowed(churn, body, message):
+def test_invalid_input_is_rejected_with_the_allowed_values(churn, body, message):
     status, response, _ = churn.request("/predict", body)
     assert status == 400, response
     assert message in response["error"]
 
 
-def test_a_classifier_tells_probabilities_beside_its_labels(churn):
+def test_classifier_returns_probabilities_on_request(churn):
     _, reply, _ = churn.request("/predict?probabilities=true", [[25, 2.0], [65, 9.5]])
     assert reply["predictions"] == ["stays", "leaves"] and reply["classes"] == ["leaves", "stays"]
     for label, shares in zip(reply["predictions"], reply["probabilities"]):
@@ -102,8 +102,8 @@ def test_a_classifier_tells_probabilities_beside_its_labels(churn):
     assert status == 400 and "the model has no output 'explain'; expected one of output, predict" in response["error"]
 
 
-def test_data_may_follow_the_json_as_they_lie_in_memory(churn):
-    """As Triton's client sends them, and MLServer's, which is built on it."""
+def test_binary_tensor_data_is_supported(churn):
+    """The clients of Triton and MLServer send this format."""
     data = struct.pack("<4d", 25, 2.0, 65, 9.5)
     tensor = {"name": "rows", "shape": [2, 2], "datatype": "FP64", "parameters": {"binary_data_size": len(data)}}
     head = json.dumps({"inputs": [tensor], "parameters": {"binary_data_output": True}}).encode()
@@ -131,7 +131,7 @@ def test_data_may_follow_the_json_as_they_lie_in_memory(churn):
         assert response.status == 400 and message in content.decode()
 
 
-def test_a_packed_body_is_unpacked_within_the_limit(churn):
+def test_compressed_body_is_decoded_up_to_the_size_limit(churn):
     body = json.dumps([[25, 2.0]]).encode()
     for packed, encoding in [
         (gzip.compress(body), "gzip"),
@@ -160,7 +160,7 @@ def test_columns_of_tensors_may_have_a_second_axis(churn):
     assert status == 200 and response["outputs"][0]["data"] == ["stays", "leaves"]
 
 
-def test_tensors_that_lie_about_their_shape_are_refused(churn):
+def test_malformed_tensors_are_rejected(churn):
     for tensor, message in [
         ({"name": "age", "shape": [3], "datatype": "INT64", "data": [1]}, "holds 3"),
         ({"name": "age", "shape": [-1], "datatype": "INT64", "data": [1]}, "must be a list of 1 to 32 sizes above 0"),
@@ -175,7 +175,7 @@ def test_tensors_that_lie_about_their_shape_are_refused(churn):
     assert churn.request("/v2/models/other/infer", {"inputs": []})[0] == 404
 
 
-def test_what_it_says_of_itself_follows_the_signature(churn):
+def test_metadata_and_openapi_follow_the_signature(churn):
     _, metadata, _ = churn.request("/v2/models/churn")
     assert metadata["inputs"] == [
         {"name": "age", "datatype": "INT64", "shape": [-1]},
@@ -187,17 +187,17 @@ def test_what_it_says_of_itself_follows_the_signature(churn):
         "age": {"type": "integer"},
         "spent": {"type": "number"},
     }
-    # Callers see the gateway, which has the model below its name.
+    # Clients connect through the gateway, which serves the model under its name.
     seen = {"X-Forwarded-Host": "models.example:7480", "X-Forwarded-Proto": "https"}
     assert churn.request("/openapi.json", headers=seen)[1]["servers"] == [
         {"url": "https://models.example:7480/churn/v3"}
     ]
     assert document["servers"][0]["url"].startswith("http://localhost")
-    # What it shows as an example is answered.
+    # The documented example must work.
     assert churn.request("/predict", request_body["example"])[0] == 200
 
 
-def test_requests_are_counted_and_named(churn):
+def test_requests_get_ids_and_metrics(churn):
     _, _, headers = churn.request("/predict", [[25, 2.0]], {"X-Request-Id": "req-7"})
     assert headers["x-request-id"] == "req-7"
     _, _, headers = churn.request("/predict", [[25, 2.0]], {"X-Request-Id": "a b"})
@@ -208,7 +208,7 @@ def test_requests_are_counted_and_named(churn):
     assert 'platform_server_requests_total{route="/predict",status="413"}' in metrics
 
 
-def test_an_example_of_any_kind_comes_back_as_it_was():
+def test_examples_round_trip_through_json():
     import numpy
     import pandas
 
@@ -226,7 +226,7 @@ def test_an_example_of_any_kind_comes_back_as_it_was():
         back = inputs.arrange(inputs.rows_of(json.loads(json.dumps(sent))), described)
         assert type(back) is type(example)
         assert missing.equals(back) if example is missing else numpy.array_equal(back, example)
-    # A category is known by its place among all that the model has seen.
+    # Category codes must match those in training.
     row = {"age": None, "visits": 2, "colour": "red", "is_new": False}
     assert list(inputs.arrange([row], signatures.describe(missing))["colour"].cat.codes) == [1]
     mapping = {"ids": numpy.array([[1, 2], [3, 4]]), "weight": numpy.array([0.5, 1.0])}
@@ -290,7 +290,7 @@ FRAMEWORKS = {
 
 
 @pytest.mark.parametrize("framework", [needing(name, FRAMEWORKS[name][0]) for name in sorted(FRAMEWORKS)])
-def test_each_framework_answers_as_the_model_did(tmp_path, framework):
+def test_each_framework_serves_correct_predictions(tmp_path, framework):
     _, build, expected = FRAMEWORKS[framework]
     made = {"rows": [[0.0, 1.0], [2.0, 3.0]]}
     exec(build, made)
@@ -304,7 +304,7 @@ def test_each_framework_answers_as_the_model_did(tmp_path, framework):
 
 @pytest.mark.filterwarnings("ignore:'torch.load' received a zip file")
 @pytest.mark.system
-def test_a_file_of_pytorch_is_served_whichever_way_it_was_saved(tmp_path):
+def test_pytorch_module_and_torchscript_files_load_but_bare_weights_do_not(tmp_path):
     import torch
 
     model, rows = torch.nn.Linear(2, 1), [[1.0, 2.0]]
@@ -372,7 +372,7 @@ def test_a_class_of_the_training_script_is_found_without_training_again(doubles)
     assert server.end()[0] == 0
 
 
-def test_on_a_socket_nobody_but_its_user_asks_and_what_a_dead_server_left_is_replaced(doubles, tmp_path):
+def test_socket_is_private_and_replaces_a_stale_one(doubles, tmp_path):
     path = tmp_path / "serve"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -385,7 +385,7 @@ def test_on_a_socket_nobody_but_its_user_asks_and_what_a_dead_server_left_is_rep
     assert server.end()[0] == 0
 
 
-def test_what_cannot_be_a_socket_is_refused_with_the_reason(doubles, tmp_path):
+def test_invalid_socket_path_is_rejected(doubles, tmp_path):
     (tmp_path / "notes").write_text("kept")
     for path, message in [
         (tmp_path / "notes", "exists and is not a socket"),
@@ -397,23 +397,23 @@ def test_what_cannot_be_a_socket_is_refused_with_the_reason(doubles, tmp_path):
     assert (tmp_path / "notes").read_text() == "kept"
 
 
-def test_on_the_socket_of_the_platform_it_drains_until_the_gateway_knows(doubles, tmp_path):
+def test_server_drains_by_default_on_the_platform_socket(doubles, tmp_path):
     server = Server(doubles, PLATFORM_SERVE_SOCKET=str(tmp_path / "serve")).wait_until(200)
     server.process.terminate()
     server.wait_until(503)
-    # It has begun nothing and says so: another replica may be asked.
+    # Retry-After tells the gateway that it can safely try another replica.
     assert server.request("/v2/health/ready")[2]["retry-after"] == "1"
     assert server.request("/predict", [[3]])[1]["predictions"] == [6], "whoever does not know yet is answered"
     server.process.terminate()
     assert server.end()[0] == 0
 
 
-def test_the_example_of_the_registration_is_answered_when_asked(doubles, churn):
+def test_example_route_predicts_on_the_stored_example(doubles, churn):
     status, response, _ = churn.request("/example", method="POST")
     assert (status, response["predictions"]) == (200, ["stays", "stays", "leaves", "leaves"])
     manifest = json.loads((doubles / "manifest.json").read_text())
     (doubles / "manifest.json").write_text(json.dumps({**manifest, "example": None, "signature": None}))
-    # Whoever imports a model puts its example beside it.
+    # An imported model has its example in a file that the manifest does not list.
     (doubles / "example.json").write_text("[[4.0]]")
     server = Server(doubles).wait_until(200)
     assert server.request("/example", method="POST")[1]["predictions"] == [8.0]
@@ -421,11 +421,11 @@ def test_the_example_of_the_registration_is_answered_when_asked(doubles, churn):
     server.end()
 
 
-def test_a_server_that_stops_answers_what_has_begun_and_says_that_it_wants_no_more(doubles):
+def test_shutdown_finishes_in_flight_requests_and_reports_not_ready(doubles):
     server = Server(doubles, "--drain-seconds", "1").wait_until(200)
     with ThreadPoolExecutor() as pool:
         slow = pool.submit(server.request, "/predict", [[1500]])
-        # This question is one, and the slow one another.
+        # Two requests are in flight: the slow one, and this metrics request.
         while "platform_server_requests_in_flight 2.0" not in server.request("/metrics")[1]:
             assert not slow.done()
         server.process.send_signal(signal.SIGTERM)
@@ -435,7 +435,7 @@ def test_a_server_that_stops_answers_what_has_begun_and_says_that_it_wants_no_mo
     assert server.end()[0] == 0
 
 
-def test_a_prediction_that_never_ends_does_not_keep_the_process(doubles):
+def test_hanging_prediction_does_not_block_exit(doubles):
     server = Server(doubles).wait_until(200)
     with ThreadPoolExecutor() as pool:
         hangs = pool.submit(server.request, "/predict", [[3_600_000]])
@@ -448,7 +448,7 @@ def test_a_prediction_that_never_ends_does_not_keep_the_process(doubles):
         assert hangs.exception() is not None or hangs.result()[0] == 500
 
 
-def test_a_model_that_cannot_answer_its_own_example_never_becomes_ready(doubles):
+def test_model_that_fails_on_its_example_never_becomes_ready(doubles):
     (doubles / "example.json").write_text("[[-1]]")
     code, output = Server(doubles).end()
     assert code == 1
@@ -459,11 +459,11 @@ def test_a_model_that_cannot_answer_its_own_example_never_becomes_ready(doubles)
     ("code", "response"),
     [
         ("import threading\nthreading.Event().wait()", "the model was not ready within 1 s"),
-        # Native code that never returns and lets no other thread run.
+        # Native code that holds the GIL and never returns.
         ("import re\nre.match('(a+)+$', 'a' * 64 + 'b')", "Timeout"),
     ],
 )
-def test_a_server_whose_model_never_becomes_ready_ends_and_shows_where_it_hangs(tmp_path, code, response):
+def test_load_timeout_exits_with_a_stack_trace(tmp_path, code, response):
     (tmp_path / "served.py").write_text(code)
     (tmp_path / "model.pkl").write_bytes(b"cserved\nModel\n)R.")
     sources = [{"module": "served", "path": "served.py"}]
@@ -475,7 +475,7 @@ def test_a_server_whose_model_never_becomes_ready_ends_and_shows_where_it_hangs(
 
 @pytest.mark.parametrize("path", ["../../etc/passwd", "/etc/passwd", "link", 7, "a\0b"])
 @pytest.mark.parametrize("field", ["path", "example", "module", "sources"])
-def test_a_manifest_that_leads_out_of_its_folder_is_refused_before_anything_is_opened(tmp_path, field, path):
+def test_manifest_path_outside_the_model_folder_is_rejected(tmp_path, field, path):
     (tmp_path / "link").symlink_to("/etc/passwd")
     named = [{"module": "__main__", "path": path}] if field == "sources" else path
     (tmp_path / "manifest.json").write_text(json.dumps({"format": "pickle", field: named}))
@@ -483,7 +483,7 @@ def test_a_manifest_that_leads_out_of_its_folder_is_refused_before_anything_is_o
         loading.load(str(tmp_path))
 
 
-def test_a_folder_of_weights_with_a_link_out_of_it_is_refused(tmp_path):
+def test_symlink_out_of_the_model_folder_is_rejected(tmp_path):
     (tmp_path / "model").mkdir()
     (tmp_path / "model" / "config.json").symlink_to("../../secret")
     (tmp_path / "manifest.json").write_text(json.dumps({"format": "save_pretrained", "path": "."}))
@@ -491,7 +491,7 @@ def test_a_folder_of_weights_with_a_link_out_of_it_is_refused(tmp_path):
         loading.load(str(tmp_path))
 
 
-def test_a_folder_without_a_model_is_refused_with_what_to_give(tmp_path):
+def test_folder_without_a_manifest_is_rejected(tmp_path):
     code, output = Server(tmp_path).end()
     assert code == 1
     assert "--model-path takes the folder of a registered model" in output

@@ -1,10 +1,10 @@
-"""Trainings log themselves: one run for each, whatever trains inside of it, and never at their cost."""
+"""`autolog` records one run per top-level training, and never breaks the training."""
 
 from __future__ import annotations
 
 import pytest
 
-# A library with the calls that LightGBM has, imported after `autolog`.
+# A fake library with LightGBM's interface.
 LIBRARY = """
 def train(params, train_set, num_boost_round=2, callbacks=None):
     class Round:
@@ -18,7 +18,7 @@ def train(params, train_set, num_boost_round=2, callbacks=None):
 """
 
 
-def test_a_library_is_changed_when_it_is_imported_and_changed_back(script, store, online):
+def test_library_is_patched_on_import_and_restored_on_disable(script, store, online):
     (script.folder / "lightgbm.py").write_text(LIBRARY)
     script(
         """
@@ -54,7 +54,7 @@ def test_a_library_is_changed_when_it_is_imported_and_changed_back(script, store
     assert closed == [("failed", "ValueError: no data\n"), ("finished", ""), ("finished", "")]
 
 
-def test_a_hook_that_fails_costs_nothing_but_its_own_records(script, store, online):
+def test_failing_hook_does_not_break_training(script, store, online):
     (script.folder / "lightgbm.py").write_text(LIBRARY)
     _, err = script(
         """
@@ -71,7 +71,7 @@ def test_a_hook_that_fails_costs_nothing_but_its_own_records(script, store, onli
     assert store.runs() == []
 
 
-def test_estimators_of_scikit_learn_are_one_run_each_whatever_they_fit_inside(script, store, online):
+def test_nested_sklearn_fits_share_one_run(script, store, online):
     script(
         """
         platform.autolog()
@@ -172,7 +172,7 @@ def test_lightning_logs_steps_and_epochs(script, store, online):
 
 
 @pytest.mark.system
-def test_the_trainer_of_transformers_logs_what_it_tells(script, store, online):
+def test_transformers_trainer_metrics_are_logged(script, store, online):
     script(
         """
         platform.autolog()
@@ -191,7 +191,7 @@ def test_the_trainer_of_transformers_logs_what_it_tells(script, store, online):
     assert params["model_class"] == "BertForSequenceClassification" and params["max_steps"] == 2
 
 
-def test_models_are_logged_apart_and_keep_the_scripts_values(script, store, online):
+def test_later_models_get_nested_runs_and_script_values_are_preserved(script, store, online):
     _, err = script(
         """
         platform.autolog()

@@ -1,4 +1,4 @@
-"""Figures, pictures, tables and text become files of the run, and never cost the training."""
+"""Figures, images, tables and text are logged as artifacts, and invalid ones never raise."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def artifacts(store):
     return {record["path"]: store.blobs[record["sha256"]] for record in store.records(kind="artifact")}
 
 
-def test_text_tables_and_dictionaries_are_kept_as_files(script, store, online):
+def test_text_tables_and_dictionaries_are_logged_as_artifacts(script, store, online):
     _, err = script(
         """
         import sys
@@ -49,7 +49,7 @@ def test_text_tables_and_dictionaries_are_kept_as_files(script, store, online):
     assert all(err.count(line) == 1 for line in message), err
 
 
-def test_arrays_are_pictures_also_without_a_library_for_them(script, store, online):
+def test_arrays_are_logged_as_png_without_pillow(script, store, online):
     script(
         """
         import sys
@@ -71,7 +71,7 @@ def test_arrays_are_pictures_also_without_a_library_for_them(script, store, onli
     assert images["channels-first.png"].size == (9, 5)
 
 
-def test_pictures_figures_and_data_frames_write_themselves(script, store, online):
+def test_pil_images_figures_and_dataframes_are_logged(script, store, online):
     script(
         """
         import pandas
@@ -109,7 +109,7 @@ def test_pictures_figures_and_data_frames_write_themselves(script, store, online
     assert files == {"loss.svg": b"svg", "loss.png": b"png", "plot.json": b"{}"}
 
 
-def test_notes_are_added_with_their_time_also_to_a_run_that_goes_on(script, store, online):
+def test_notes_are_timestamped_and_continue_after_resume(script, store, online):
     out, _ = script(
         """
         with platform.training_run() as run:

@@ -1,4 +1,4 @@
-"""What is logged arrives once, in order, whatever happens to the server or the process."""
+"""Records arrive exactly once and in order, despite server and process failures."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_points_arrive_once_in_order_and_the_spool_is_empty_afterwards(script, s
 
 
 @pytest.mark.parametrize("fault", ["drop_responses", "cut_before", "fail"])
-def test_an_answer_that_is_dropped_or_refused_doubles_and_loses_nothing(script, store, online, fault):
+def test_failed_requests_cause_no_loss_or_duplicates(script, store, online, fault):
     setattr(store, fault, 3)
     script(POINTS.format(count=5000), PLATFORM_DRAIN_SECONDS=20, **online)
     script.sync(store)
@@ -38,7 +38,7 @@ def test_an_answer_that_is_dropped_or_refused_doubles_and_loses_nothing(script, 
     assert script.leftovers() == []
 
 
-def test_a_version_whose_answer_was_dropped_is_asked_for(script, store, online):
+def test_model_version_is_looked_up_after_a_lost_response(script, store, online):
     store.drop_responses = 1
     out, _ = script(
         """
@@ -50,7 +50,7 @@ def test_a_version_whose_answer_was_dropped_is_asked_for(script, store, online):
     assert out.strip() == "1" and len(store.models["dict-model"]) == 1
 
 
-def test_a_slow_server_does_not_slow_the_loop_and_the_end_is_bounded(script, store, online):
+def test_slow_server_does_not_block_logging_and_close_times_out(script, store, online):
     store.delay.clear()
     out, err = script(
         """
@@ -84,7 +84,7 @@ def test_a_slow_server_does_not_slow_the_loop_and_the_end_is_bounded(script, sto
     assert numbers(store) == list(range(10_000))
 
 
-def test_without_a_server_a_run_is_kept_and_sync_sends_it_once(script, store):
+def test_offline_run_is_spooled_and_synced_once(script, store):
     _, err = script(POINTS.format(count=100))
     assert err.count("no server configured") == 1 and "engineersofai_platform sync" in err
     first = script.sync(store)
@@ -94,12 +94,12 @@ def test_without_a_server_a_run_is_kept_and_sync_sends_it_once(script, store):
     assert numbers(store) == list(range(100))
 
 
-def test_a_dev_run_is_sent_by_the_program_that_started_it(script):
+def test_dev_run_suggests_platform_sync(script):
     _, err = script(POINTS.format(count=1), PLATFORM_RUN_ID="dev-0a1b2c3d")
     assert "send them with `platform sync`" in err
 
 
-def test_a_dead_server_is_said_once_and_never_waited_for(script, store, online):
+def test_unreachable_server_warns_once_and_does_not_block(script, store, online):
     store.close()
     _, err = script(
         """
@@ -116,7 +116,7 @@ def test_a_dead_server_is_said_once_and_never_waited_for(script, store, online):
     assert err.count("engineersofai_platform sync") == 3
 
 
-def test_a_wrong_token_is_said_once_and_the_run_goes_on_offline(script, store, online):
+def test_invalid_token_warns_once_and_run_continues_offline(script, store, online):
     _, err = script(POINTS.format(count=10), **{**online, "PLATFORM_TOKEN": "wrong"})
     assert err.count("rejected the token") == 1 and "platform login" in err
     assert (
@@ -161,7 +161,7 @@ def test_a_process_killed_with_sigkill_keeps_what_it_had_flushed(script, store):
     assert script.leftovers() == []
 
 
-def test_a_store_that_knows_less_than_the_watermark_file_gets_the_rest(script, store):
+def test_upload_rewinds_when_server_is_behind_local_watermark(script, store):
     script(POINTS.format(count=10))
     writer = next(script.spool.glob("*/w-*"))
     (writer / "watermark").write_text("2")
@@ -169,7 +169,7 @@ def test_a_store_that_knows_less_than_the_watermark_file_gets_the_rest(script, s
     assert numbers(store) == list(range(10))
 
 
-def test_a_bad_record_is_answered_and_does_not_block_those_behind_it(script, store):
+def test_invalid_record_is_reported_and_does_not_block_later_ones(script, store):
     script(POINTS.format(count=10))
     segment = next(script.spool.glob("*/w-*/0*.ndjson"))
     lines = segment.read_bytes().splitlines(keepends=True)
@@ -185,7 +185,7 @@ def test_a_bad_record_is_answered_and_does_not_block_those_behind_it(script, sto
 
 
 @pytest.mark.parametrize("explanation", ["hidden", "foreign"])
-def test_a_run_that_is_refused_does_not_hold_up_the_others(script, store, online, explanation):
+def test_rejected_run_does_not_block_other_runs(script, store, online, explanation):
     foreign = "local-" + "0" * 26
     getattr(store, explanation).add(foreign)
     _, err = script(
@@ -219,7 +219,7 @@ def test_segments_rotate_and_are_deleted_once_delivered(script, store, online):
     assert numbers(store) == list(range(20_000)) and script.leftovers() == []
 
 
-def test_a_full_disk_keeps_training_and_loses_nothing_below_the_bound(script, store):
+def test_full_disk_buffers_records_in_memory(script, store):
     out, err = script(
         """
         import errno, os, time
@@ -244,7 +244,7 @@ def test_a_full_disk_keeps_training_and_loses_nothing_below_the_bound(script, st
     assert numbers(store) == list(range(5001))
 
 
-def test_above_the_bound_a_full_disk_drops_the_newest_and_says_how_many(script):
+def test_full_disk_reports_lost_records_above_the_buffer_limit(script):
     _, err = script(
         """
         import errno, os
@@ -286,7 +286,7 @@ def test_inside_a_platform_run_nothing_is_sent_by_the_sdk(script, store, online)
     assert kinds == ["open", "points", "close"]
 
 
-def test_under_an_agent_the_version_is_read_from_its_answers(script):
+def test_model_version_is_read_from_agent_results(script):
     spool = script.folder / "agent-spool"
     process = script.start(
         """
@@ -310,7 +310,7 @@ def test_under_an_agent_the_version_is_read_from_its_answers(script):
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
-def test_a_forked_child_writes_for_itself_and_does_not_end_the_run(script, store, online):
+def test_forked_child_has_its_own_journal_and_does_not_close_the_run(script, store, online):
     script(
         """
         import os, sys
@@ -398,7 +398,7 @@ def test_a_million_points_pass_in_bounded_memory(script, store, online):
     assert int(out) < 100, "MiB"
 
 
-def test_what_can_never_be_sent_is_told_of_and_everything_behind_it_arrives(script, store):
+def test_corrupt_records_are_reported_and_later_ones_are_delivered(script, store):
     run = script.spool / ("local-" + "0" * 26)
     journal, files = run / "w-0123456789abcdef" / "00000001.ndjson", run / "files"
     journal.parent.mkdir(parents=True)
@@ -429,7 +429,7 @@ def test_what_can_never_be_sent_is_told_of_and_everything_behind_it_arrives(scri
         assert result.stderr.count(message) == 1, (message, result.stderr)
 
 
-def test_a_damaged_number_on_the_last_line_swallows_nothing_that_is_written_later(tmp_path, store):
+def test_corrupt_last_sequence_number_does_not_hide_later_records(tmp_path, store):
     from fake_store import TOKEN
 
     from engineersofai_platform._client.transport import Client
@@ -453,14 +453,14 @@ def test_a_damaged_number_on_the_last_line_swallows_nothing_that_is_written_late
     retained += [(4, "lost"), (5, "tags"), (6, "tags")]
     assert delivered(2, 5, 6) == retained
     assert uploader.rejected == 2, "the damaged line, and the record that stood in it"
-    # A gap that nothing follows is told of when nothing more can come.
+    # A gap before the last line is reported only once the journal is closed.
     assert delivered(2, 8) == retained
     (folder / "closed").touch()
     assert delivered(2) == [*retained, (7, "lost"), (8, "tags")]
     client.close()
 
 
-def test_the_names_of_a_journal_are_on_the_disk_before_anything_is_written_into_it(tmp_path, monkeypatch):
+def test_journal_directories_are_synced_before_the_first_write(tmp_path, monkeypatch):
     from engineersofai_platform._tracking import journal as _journal
 
     happened = []
@@ -483,7 +483,7 @@ def test_the_names_of_a_journal_are_on_the_disk_before_anything_is_written_into_
     assert happened == [writer], "the marker"
 
 
-def test_a_cluster_is_asked_for_by_its_own_name_at_whatever_address():
+def test_cluster_tls_always_uses_the_coordinator_server_name():
     import socket
     import ssl
 

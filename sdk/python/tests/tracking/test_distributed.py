@@ -112,7 +112,7 @@ def test_only_errors_about_peers_are_secondary(message, expected):
     assert _failures.is_secondary(RuntimeError(message)) is expected
 
 
-def test_the_launcher_names_what_is_wrong(capsys, monkeypatch):
+def test_launcher_reports_invalid_arguments_and_missing_packages(capsys, monkeypatch):
     assert launch.main(["mpirun", "train.py"]) == launch.main(["torchrun", "-m"]) == launch.main([]) == 2
     assert launch.main(["deepspeed", "train.py"]) == 1
     assert "needs the package deepspeed; add it to requirements.txt" in capsys.readouterr().err
@@ -131,7 +131,7 @@ def torchrun(script, inside, code, **variables):
 @pytest.mark.parametrize(
     ("end", "code", "message"), [("sys.exit(7)", 7, "exited with code 7"), ("os.kill(os.getpid(), 9)", 137, "SIGKILL")]
 )
-def test_a_rank_that_ends_without_an_exception_is_named(script, inside, end, code, message):
+def test_rank_that_exits_without_an_exception_is_recorded(script, inside, end, code, message):
     result = torchrun(script, inside, f"import os, signal, sys\n{end} if os.environ['RANK'] == '1' else signal.pause()")
     assert result.returncode == code, result.stderr
     (failure,) = failures(script)

@@ -39,7 +39,7 @@ def test_git_state_is_that_of_the_scripts_folder(script):
     assert "git" not in without_git and without_git["packages"]["pytest"] == pytest.__version__
 
 
-def test_a_hanging_git_is_given_up(tmp_path, monkeypatch):
+def test_hanging_git_command_times_out(tmp_path, monkeypatch):
     (tmp_path / "git").write_text("#!/bin/sh\nexec sleep 1000\n")
     (tmp_path / "git").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)

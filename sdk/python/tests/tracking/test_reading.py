@@ -1,4 +1,4 @@
-"""What was recorded is found again and read back, page by page, with pandas or without."""
+"""Searching and reading recorded runs, with pagination, with and without pandas."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def trained(script, store, online):
     return {store.records(run, "open")[0]["name"]: run for run in store.runs()}
 
 
-def test_runs_are_found_by_what_they_recorded_and_fetched_as_they_are_looked_at(script, store, online, trained):
+def test_search_filters_sorts_and_paginates_lazily(script, store, online, trained):
     out, _ = script(
         """
         from engineersofai_platform import _reading
@@ -113,7 +113,7 @@ def test_history_keeps_every_value_of_a_step(script, online):
     assert out.strip() == "[(0, 4.0, 0.5), (0, 2.0, None), (0, 2.0, None), (1, 1.0, None)]"
 
 
-def test_runs_and_series_are_tables_where_pandas_is(script, online, trained):
+def test_runs_and_history_convert_to_dataframes(script, online, trained):
     out, _ = script(
         """
         found = platform.runs(order="params.lr")
@@ -133,7 +133,7 @@ def test_runs_and_series_are_tables_where_pandas_is(script, online, trained):
     ]
 
 
-def test_a_file_that_arrives_damaged_is_not_kept(script, store, online, trained):
+def test_corrupt_download_is_discarded(script, store, online, trained):
     (address,) = {record["sha256"] for record in store.records(kind="artifact")}
     store.blobs[address] = b"something else"
     out, _ = script(
@@ -156,6 +156,6 @@ def test_a_file_that_arrives_damaged_is_not_kept(script, store, online, trained)
     ]
 
 
-def test_without_a_platform_reading_says_how_to_name_one(script):
+def test_reading_without_a_server_suggests_login(script):
     _, err = script("platform.runs()", fails=True)
     assert "platform login" in err.splitlines()[-1]

@@ -1,4 +1,4 @@
-"""What a training script can do with a run, and what happens when it goes wrong."""
+"""The `Run` API and its error handling."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_the_snippet_of_the_readme_runs_verbatim(script, store, online):
     assert store.records(kind="close")[0]["status"] == "finished"
 
 
-def test_an_exception_fails_the_run_with_its_traceback_and_goes_on(script, store, online):
+def test_exception_fails_the_run_and_propagates(script, store, online):
     _, err = script(
         """
         def train():
@@ -69,7 +69,7 @@ def test_an_exception_fails_the_run_with_its_traceback_and_goes_on(script, store
         ("raise SystemExit(3)", "failed", True),
     ],
 )
-def test_interrupts_and_exits_end_the_run_by_what_they_mean(script, store, online, end, status, fails):
+def test_interrupt_and_exit_code_determine_run_status(script, store, online, end, status, fails):
     script(f"with platform.training_run():\n    {end}\n", fails=fails, **online)
     assert store.records(kind="close")[0]["status"] == status
 
@@ -131,7 +131,7 @@ def test_nested_runs_know_their_parent(script, store, online):
     assert opened["outer"]["parent"] is None and opened["next"]["parent"] is None
 
 
-def test_a_run_in_the_block_of_another_is_its_child_and_one_beside_an_open_run_is_not(script, store, online):
+def test_implicit_nesting_requires_a_with_block_in_the_same_thread(script, store, online):
     script(
         """
         import threading
@@ -175,7 +175,7 @@ def test_inside_a_platform_run_the_first_attaches_and_others_are_children(script
     assert [store.records(run, "open")[0]["parent"] for run in runs[1:]] == ["run-17", "run-17"]
 
 
-def test_resume_goes_on_with_the_run_and_its_steps(script, store, online):
+def test_resume_continues_the_run_and_its_steps(script, store, online):
     out, _ = script(
         """
         with platform.training_run("first") as run:
@@ -193,12 +193,12 @@ def test_resume_goes_on_with_the_run_and_its_steps(script, store, online):
 
 
 @pytest.mark.parametrize("run", ["../escape", "run-", "local-short", "run-1/../2"])
-def test_an_id_that_is_none_is_refused(script, run):
+def test_invalid_run_id_is_rejected(script, run):
     _, err = script(f"platform.training_run(resume={run!r})", fails=True)
     assert "is not a run id" in err
 
 
-def test_bad_values_are_skipped_and_said_once_and_training_goes_on(script, store, online):
+def test_invalid_values_are_skipped_with_one_warning(script, store, online):
     _, err = script(
         """
         class Strange:
@@ -242,7 +242,7 @@ def test_nan_and_infinities_are_kept(script, store, online):
     assert store.records(kind="params")[0]["params"] == {"weight": "nan"}
 
 
-def test_a_dictionary_that_is_changed_after_logging_is_logged_as_it_was(script, store, online):
+def test_mutating_metrics_after_logging_has_no_effect(script, store, online):
     script(
         """
         with platform.training_run() as run:
@@ -289,7 +289,7 @@ def test_params_tags_and_progress_are_recorded(script, store, online):
     assert (progress[-1]["done"], progress[-1]["total"]) == (1000, 1000) and len(progress) < 20
 
 
-def test_a_checkpoint_says_when_all_was_saved_and_keeps_the_file_when_told_which(script, store, online):
+def test_checkpoint_records_time_step_and_optional_file(script, store, online):
     before_us = time.time_ns() // 1000
     script(
         """
@@ -309,7 +309,7 @@ def test_a_checkpoint_says_when_all_was_saved_and_keeps_the_file_when_told_which
     assert (weights["path"], store.blobs[weights["sha256"]]) == ("weights.bin", b"0.5")
 
 
-def test_artifacts_are_kept_as_they_were_when_logged(script, store, online):
+def test_artifacts_are_snapshotted_when_logged(script, store, online):
     script(
         """
         import os
@@ -335,7 +335,7 @@ def test_artifacts_are_kept_as_they_were_when_logged(script, store, online):
 
 
 @pytest.mark.parametrize("name", ["../up", "/root", "a/../../b", ""])
-def test_an_artifact_name_that_leaves_the_folder_is_refused(script, name):
+def test_artifact_path_traversal_is_rejected(script, name):
     _, err = script(f"platform.training_run().log_artifact(__file__, {name!r})", fails=True)
     assert "is outside the run's folder" in err
 

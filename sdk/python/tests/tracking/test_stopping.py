@@ -1,4 +1,4 @@
-"""A stop, as the platform sends it, and what a script can save before it."""
+"""Saving a checkpoint when the platform stops a run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ with platform.training_run() as run:
 
 
 def signal_and_wait(process, number=signal.SIGTERM):
-    """Signals it once it has said something; the rest of what it says, and how it ended."""
+    """Signals the process once it trains. Returns its remaining output and its exit code."""
     assert process.stdout.readline() == "trains\n", process.stderr.read()
     process.send_signal(number)
     out, err = process.communicate(timeout=60)
@@ -30,7 +30,7 @@ def signal_and_wait(process, number=signal.SIGTERM):
     return out, process.returncode
 
 
-def test_a_stop_waits_until_the_work_is_saved(script, store, online):
+def test_sigterm_is_deferred_until_the_checkpoint_is_saved(script, store, online):
     out, code = signal_and_wait(script.start(LOOPS, **online))
     assert (out, code) == ("saves\n", -signal.SIGTERM)
     assert script.sync(store).returncode == 0
@@ -38,12 +38,12 @@ def test_a_stop_waits_until_the_work_is_saved(script, store, online):
     assert saved["step"] > 0
 
 
-def test_a_stop_that_a_script_passes_on_is_the_same_stop(script):
+def test_forwarded_sigterm_counts_as_a_duplicate(script):
     code = LOOPS.replace('print("saves", flush=True)', 'os.kill(os.getpid(), 15); print("saves", flush=True)')
     assert signal_and_wait(script.start("import os" + code)) == ("saves\n", -signal.SIGTERM)
 
 
-def test_who_never_asks_ends_at_once(script):
+def test_sigterm_is_not_deferred_by_default(script):
     code = """
         import time
 
@@ -54,14 +54,14 @@ def test_who_never_asks_ends_at_once(script):
     assert signal_and_wait(script.start(code)) == ("", -signal.SIGTERM)
 
 
-def test_after_a_warning_training_goes_on(script):
+def test_training_continues_after_a_warning(script):
     code = LOOPS.replace("run.log_checkpoint(step=step)", "run.log_checkpoint(step=step)\n            break")
     code += 'print("goes on", run.should_checkpoint())\n'
     process = script.start(code, PLATFORM_WARN_SIGNAL="SIGUSR1")
     assert signal_and_wait(process, signal.SIGUSR1) == ("saves\ngoes on False\n", 0)
 
 
-def test_who_has_saved_after_a_warning_does_not_save_again_for_the_stop(script):
+def test_stop_right_after_a_warning_does_not_save_again(script):
     process = script.start(LOOPS, PLATFORM_WARN_SIGNAL="SIGUSR1")
     assert process.stdout.readline() == "trains\n", process.stderr.read()
     process.send_signal(signal.SIGUSR1)
@@ -71,7 +71,7 @@ def test_who_has_saved_after_a_warning_does_not_save_again_for_the_stop(script):
     assert (out, process.returncode) == ("", -signal.SIGTERM), err
 
 
-def test_a_warning_that_comes_while_a_stop_is_held_ends_nothing(script):
+def test_warning_during_a_deferred_stop_does_not_interrupt_the_save(script):
     code = LOOPS.replace(
         'print("saves", flush=True)', 'os.kill(os.getpid(), signal.SIGUSR1); print("saves", flush=True)'
     )
@@ -79,7 +79,7 @@ def test_a_warning_that_comes_while_a_stop_is_held_ends_nothing(script):
     assert signal_and_wait(process) == ("saves\n", -signal.SIGTERM)
 
 
-def test_a_function_saves_between_two_steps_and_a_second_stop_is_not_held(script):
+def test_before_stop_runs_between_steps_and_second_sigterm_exits(script):
     code = """
         import time
 
@@ -104,7 +104,7 @@ def test_a_function_saves_between_two_steps_and_a_second_stop_is_not_held(script
     assert signal_and_wait(script.start(code.format(more=again))) == (saves, -signal.SIGTERM)
 
 
-def test_what_a_function_saved_counts_as_a_checkpoint(script, store, online):
+def test_before_stop_records_a_checkpoint(script, store, online):
     code = """
         import time
 
@@ -121,7 +121,7 @@ def test_what_a_function_saved_counts_as_a_checkpoint(script, store, online):
     assert saved["at_us"] > 0
 
 
-def test_processes_that_it_starts_are_ended_as_ever(script):
+def test_forked_children_still_exit_on_sigterm(script):
     code = """
         import multiprocessing
         import os

@@ -59,14 +59,14 @@ class Code:
                         self._add(script.parsed(imported).body, imported)
 
     def _add_value(self, value: Any) -> None:
-        """Settings that the script has computed, as from its arguments or the date."""
+        """Adds a global's value to the hash. The script may have computed it, for example from its arguments."""
         is_record = dataclasses.is_dataclass(value) or type(value).__name__ in ("Namespace", "SimpleNamespace")
         if is_record and not isinstance(value, type):
             value = getattr(value, "__dict__", None)
         try:
             self._parts.append(text_of(Encoder(None).encode(value)))
         except PlatformError:
-            # Functions, classes and modules are known by their statements.
+            # Functions, classes and modules are covered by the hash of their source.
             pass
 
     def _add_file(self, text: str, parent: str) -> None:
@@ -83,7 +83,8 @@ def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: se
     pipelines = {name for name, value in vars(module).items() if isinstance(value, PipelineDefinition)}
     steps = {name for name, value in vars(module).items() if isinstance(value, Step)}
     body: list[ast.stmt] = []
-    # What defines no name is there for its effect, such as a seed. A step's process stops at the call of a pipeline.
+    # Statements that define no name have side effects, such as seeding. They count up to the first pipeline call, where
+    # a step's process stops running the script.
     effects: list[ast.stmt] = []
     is_reached = True
     for statement in tree.body:

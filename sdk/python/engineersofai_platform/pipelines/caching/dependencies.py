@@ -55,7 +55,7 @@ def record(trace: Trace, arguments: set[str]) -> dict[str, Any]:
 
 
 def change(recorded: dict[str, Any], current: Callable[[str, str], Optional[str]]) -> Optional[str]:
-    """The first dependency that has changed, in words. `current` gives the state of one, or None to skip it."""
+    """Describes the first changed dependency. `current` returns a dependency's state, or None to skip it."""
     project = states.manifest()
     for path, then in recorded["modules"].items():
         if project.get(path) != then["sha256"] and _source_hash(path, then) != then["hash"]:
@@ -79,7 +79,10 @@ def _describe(path: str, then: str, now: str) -> str:
 
 
 def _visible(project: dict[str, str], opaque: Optional[str]) -> dict[str, str]:
-    """The paths that count although no use of them was observed. Links always do: the trace only has their targets."""
+    """Returns the paths that are dependencies even without a traced read.
+
+    Symlinks always are, because the trace records only their targets.
+    """
     return {
         path: state
         for path, state in project.items()
@@ -95,7 +98,7 @@ def _source_hash(path: str, then: dict[str, Any]) -> Optional[str]:
 
 
 def _opaque(trace: Trace) -> Optional[str]:
-    """What may have read files unobserved."""
+    """Returns SUBPROCESS or NATIVE if such code may have read files without being traced."""
     if trace.commands or any(name.endswith(_SPAWNERS) for name in list(sys.modules)):
         return SUBPROCESS
     for name, namespace in script.namespaces():
@@ -118,7 +121,7 @@ def _modules(trace: Trace) -> tuple[dict[str, Any], set[str]]:
         if namespace.get("__name__") == "__main__" and "__builtins__" not in namespace:
             # The step is in another module, and the script was not run.
             continue
-        # Lookups are only watched on the script.
+        # Attribute lookups are traced only for the main script.
         used = {sources.ANY_NAME, *definitions.called}
         if namespace.get("__name__") == "__main__":
             used = definitions.called | trace.names
@@ -139,7 +142,7 @@ def _temporary_folder() -> str:
 
 
 def _is_of_run(path: str) -> bool:
-    """Whether it is or contains one of the folders that each run has for itself."""
+    """Whether `path` is or contains a per-run folder: the project, the temporary folder or the home."""
     return any(is_within(own, path) for own in (script.ROOT, _temporary_folder(), os.path.expanduser("~")))
 
 

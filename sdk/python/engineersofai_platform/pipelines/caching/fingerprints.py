@@ -19,31 +19,31 @@ if TYPE_CHECKING:
 
 # A folder with more files takes longer to compare than most steps take to run.
 MAX_FILES = 200_000
-# The hash of a larger file is remembered, by its size and times.
+# Hashes of files of at least this size are cached, keyed by size and timestamps.
 MIN_CACHED_HASH_BYTES = 16 << 20
 # A file that was written a moment ago may be written again within the same tick of its file system's clock.
 SETTLED_SECONDS = 2.0
 RESPONSE_TIMEOUT_SECONDS = 60.0
 _URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://\S")
 _WILDCARD = re.compile(r"[*?\[]")
-# Marks of the content in listings of S3, Google Cloud Storage and Azure.
+# Fields with a content hash in listings of S3, Google Cloud Storage and Azure.
 _CONTENT_MARKS = ("ETag", "etag", "md5Hash", "crc32c")
 
 
 def digest(*parts: Any) -> str:
-    """The SHA-256 of texts."""
+    """Returns the SHA-256 of the parts, converted to strings."""
     return hashlib.sha256("\0".join(map(str, parts)).encode("utf-8", "surrogatepass")).hexdigest()
 
 
 def names_data(text: str) -> bool:
-    """Whether a text is a URL, or the path or pattern of something that exists. `/` and `.` are more often separators."""
+    """Whether `text` is a URL, an existing path or a matching glob. `/` and `.` are usually just separators."""
     if len(text) > 4096 or "\n" in text or "\0" in text or not text.strip("./"):
         return False
     return bool(_URL.match(text)) or os.path.exists(text) or bool(_matches(text))
 
 
 def _matches(pattern: str) -> list[str]:
-    """What a pattern such as `/data/*.csv` stands for."""
+    """Expands a glob such as `/data/*.csv`."""
     import glob
 
     is_pattern = _WILDCARD.search(pattern) and "/" in pattern and " " not in pattern
@@ -51,14 +51,14 @@ def _matches(pattern: str) -> list[str]:
 
 
 def shown(address: str) -> str:
-    """An address without the password and the signature that it may hold."""
+    """Returns an address that is safe to display, without credentials and query string."""
     if _URL.match(address):
         address = re.sub(r"://[^/]*@", "://", address).partition("?")[0]
     return address.encode("utf-8", "replace")[:1000].decode("utf-8", "ignore")
 
 
 def fingerprint(address: str) -> str:
-    """The fingerprint of what is at an address. Raises PlatformError with the reason if it cannot be read."""
+    """Returns the fingerprint of a path or URL. Raises PlatformError if it cannot be read."""
     try:
         if address.startswith("file://"):
             return _of_path(unquote(urlsplit(address).path))
@@ -109,7 +109,7 @@ def _of_file(path: str) -> str:
 
 
 def _of_download(url: str) -> str:
-    """The server's own mark of the content. Without one the content is read: `Last-Modified` counts whole seconds."""
+    """Hashes the strong ETag, or else the content. `Last-Modified` is too coarse, with one-second resolution."""
     import urllib.request
 
     with urllib.request.urlopen(url, timeout=RESPONSE_TIMEOUT_SECONDS) as result_for:
@@ -123,7 +123,7 @@ def _of_download(url: str) -> str:
 
 
 def _of_store(url: str) -> str:
-    """By fsspec, as pandas reads such addresses: one listing, and no download."""
+    """Fingerprints an object store URL from its listing, without a download. Uses fsspec, as pandas does."""
     try:
         import fsspec  # type: ignore[import-not-found, import-untyped, unused-ignore]
     except ImportError:

@@ -32,7 +32,7 @@ class History:
 
     @functools.cached_property
     def previous(self) -> dict[str, dict[str, Any]]:
-        """Those steps, by the name of their run and of their function."""
+        """The steps of the previous pipeline run, keyed by both run name and function name."""
         listed = self.connection.get(f"/v1/pipelines?{urlencode({'name': self.name, 'limit': 10})}")["pipelines"]
         earlier = [item["run"]["id"] for item in listed if item["run"]["id"] != self.run and item["step_count"]]
         steps = self.connection.get(f"/v1/pipelines/{earlier[0]}")["steps"] if earlier else []
@@ -49,7 +49,7 @@ class Cache:
         self._verified: set[str] = set()
 
     def decide(self, request: Request, bypass: Optional[str]) -> dict[str, Any]:
-        """The body for the server. `bypass` is a reason to reuse nothing."""
+        """Returns the step request with its cache decision. `bypass` is a reason to skip the cache."""
         body = request.body
         query = {"key": body["key"], **{name: value for name, value in body["options"].items() if name == "image"}}
         found = self._connection.find(f"/v1/pipelines/{self._history.run}/cache?{urlencode(query)}")
@@ -67,7 +67,7 @@ class Cache:
         return {**body, "reuse": reuse, "cache_reason": reason}
 
     def stale(self, view: dict[str, Any], request: Request) -> Optional[str]:
-        """Why the run of another pipeline cannot be used, if it was still in flight when it was chosen."""
+        """Validates a shared run that was still in flight when it was chosen. Returns why it is stale, or None."""
         if not view["cached"] or view["run"] in self._verified:
             return None
         self._state.cache_clear()
@@ -95,7 +95,7 @@ class Cache:
         by_name = set(map(os.path.normpath, request.by_name))
 
         def current(kind: str, path: str) -> Optional[str]:
-            # The key has these by content, which also holds for a large file that was only copied again.
+            # The cache key covers these paths by content, so a large file that was merely copied again still matches.
             is_in_key = any(path.rsplit("/", up)[0] in in_key for up in range(path.count("/")))
             is_named = path in by_name or os.path.join(script.ROOT, path) in by_name
             is_skipped = is_named or is_in_key and kind != states.LISTING and not os.path.islink(path)

@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from typing import Any, Optional
 
-# Among the used names: any plain function or constant may have been used.
+# Wildcard in a set of used names: any plain function or constant may have been used.
 ANY_NAME = "*"
 _PACKAGE = __name__.partition(".")[0]
 _GUARD = ast.dump(ast.parse('__name__ == "__main__"', mode="eval").body)
 
 
 def decorators(namespace: dict[str, Any]) -> dict[str, str]:
-    """How a module spells `step` and `pipeline`. A project may have its own decorators with these names."""
+    """Finds a module's names for `step` and `pipeline`. A project may have unrelated decorators of that name."""
     found = {}
     for name, value in list(namespace.items()):
         for kind in ("step", "pipeline"):
@@ -36,7 +36,7 @@ def decorators(namespace: dict[str, Any]) -> dict[str, str]:
 
 
 def statements(path: str, spelled: dict[str, str], used: Iterable[str]) -> list[ast.stmt]:
-    """The statements that count, given the names that were `used` from outside the module."""
+    """Returns the statements that a step depends on, given the names `used` from outside the module."""
     body = [item for item in script.parsed(path).body if not _is_skipped(item)]
     kinds = [_strip_decorator(item, spelled) for item in body]
     names = [_inert_name(item) for item in body]

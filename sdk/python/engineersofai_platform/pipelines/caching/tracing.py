@@ -103,7 +103,7 @@ class Trace:
         self._is_on = True
 
     def stop(self) -> None:
-        """Ends the observation."""
+        """Stops tracing."""
         self._is_on = False
 
     def watch(self, main: types.ModuleType) -> None:
@@ -122,7 +122,7 @@ class Trace:
         self._handle(self._search, name.rpartition(".")[2], sys.path if path is None else path)
 
     def locate(self, given: Any) -> Optional[str]:
-        """The path as the record names it; None if it is no dependency."""
+        """Normalizes a path for the dependency record. Returns None if the path is not a dependency."""
         if not isinstance(given, (str, bytes, os.PathLike)):
             return None
         text = os.fsdecode(given)
@@ -157,7 +157,7 @@ class Trace:
         if len(self.files) >= MAX_PATHS:
             self.error = f"it reads more than {MAX_PATHS:,} files"
             self.stop()
-        # What the step has written is no input. Its state is taken at the end.
+        # A file that the step wrote is not an input. Its state is recorded at the end.
         is_output = path in self.written and kind != LISTING
         self.files[kind, path] = "" if is_output else state_of(kind, path, self.project)
 
@@ -248,7 +248,7 @@ class Trace:
 
 
 class _Wrapper:
-    """Replaces a built-in function of `os`. Like that, it can be pickled and does not become a method in a class."""
+    """Wraps an `os` function. Like a built-in, it can be pickled and does not bind as a method."""
 
     def __init__(self, original: Callable[..., Any], call: Callable[..., Any]) -> None:
         functools.update_wrapper(self, original)
@@ -266,7 +266,7 @@ def _module(frame: Optional[types.FrameType]) -> str:
 
 
 def _is_library_setup(frame: Optional[types.FrameType]) -> bool:
-    """Whether an installed package is being imported, when many inspect the machine."""
+    """Whether the call comes from importing an installed package. Many inspect the machine at import."""
     while frame is not None:
         file = frame.f_code.co_filename
         if file.startswith(script.ROOT + os.sep):

@@ -1,4 +1,4 @@
-"""A deployment by a pipeline, which ends in a decision: the version is served, or it is kept with the reason."""
+"""Deploys a model from a pipeline, and records whether the version was served or why it was not."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# A gate or the state of the deployment says no. Other refusals, such as a missing right, are errors of the pipeline.
+# A quality gate or the deployment's state rejected the version. Other errors, such as 403, fail the pipeline.
 _REJECTED_STATUSES = (409, 422)
 _OUTCOME_MESSAGES = {
     "production": "is in production",
@@ -24,7 +24,7 @@ _OUTCOME_MESSAGES = {
 
 
 def decide(connection: Connection, run: str, pipeline: str, body: dict[str, Any]) -> Deployment:
-    """Deploys a version unless that was done before, waits for the end of it, and records the decision."""
+    """Deploys a version unless it already has a release, waits for the outcome, and records it."""
     model = body["model"]
     if "version" not in body:
         body["version"] = connection.get(f"/v1/models/{quoted(model)}")["versions"][-1]["version"]
@@ -35,7 +35,7 @@ def decide(connection: Connection, run: str, pipeline: str, body: dict[str, Any]
         return next((release for release in view["releases"] if release["version"] == version), None)
 
     rejection, release = None, get_release()
-    # A version that has failed or was rolled back stays so, although the cache offers it again every night.
+    # Never redeploy a failed or rolled-back version, although the cache returns it on every run.
     is_promoted = release is not None and (release["state"], release["goal"]) == ("staged", "staging")
     if release is None or is_promoted and body["production"]:
         try:

@@ -47,7 +47,7 @@ def _warn(step: Step, error: PlatformError) -> None:
 
 
 def _copied(step: Step, value: Any) -> Any:
-    """An argument as the process of a step would load it."""
+    """Round-trips an argument through serialization, as happens on the platform."""
     try:
         expression = Encoder(_folder()).encode(value)
     except PlatformError as error:
@@ -57,7 +57,7 @@ def _copied(step: Step, value: Any) -> Any:
 
 
 class Local:
-    """The driver. Each step is a tracked run within that of the pipeline."""
+    """The in-process driver. Each step is a tracked run, nested in the pipeline's run."""
 
     def __init__(self, pipeline: PipelineDefinition) -> None:
         self._pipeline = pipeline
@@ -74,7 +74,7 @@ class Local:
         return threading.get_ident() in self._in_step
 
     def run(self, step: Step, calls: Iterable[Call], count: int) -> list[Result]:
-        """Calls a step, once for each call."""
+        """Executes the calls of a step sequentially."""
         before = variables.snapshot()
         self._in_step.add(threading.get_ident())
         try:
@@ -117,13 +117,13 @@ class Local:
                 notify(f"step {step.name} failed ({type(error).__name__}: {error}); retrying")
 
     def deploy(self, body: dict[str, Any]) -> Deployment:
-        """Trying a pipeline must not change what is served."""
+        """Skips the deployment: a local run must not change what is served."""
         notify(f"{body['model']} is not deployed: the pipeline runs in this process, and not on the platform")
         return not_released(body, "skipped", "the pipeline ran in one process")
 
 
 def _loaded(value: Any) -> Any:
-    """Arguments with values in place of results."""
+    """Recursively replaces each `Result` with its value."""
     if isinstance(value, Result):
         return value.value
     if type(value) in (list, tuple):

@@ -26,14 +26,14 @@ if TYPE_CHECKING:
     from ..._deployments import Deployment
     from ..definitions import Call, PipelineDefinition, Step
 
-# Runs of one `map` that are under way at once. The scheduler limits those that reserve something; the others would all
-# start on one node.
+# Concurrency limits of one `map`. The scheduler throttles steps that reserve resources, but the others would all start
+# on one node.
 MAX_CONCURRENT_RESERVED, MAX_CONCURRENT_UNRESERVED = 1000, 16
 _RESERVED = ("gpus", "gpu_share_milli", "cpu_milli", "memory_mib")
 
 
 class Remote:
-    """The driver."""
+    """The driver that submits each step as a run."""
 
     def __init__(self, pipeline: PipelineDefinition, run: str) -> None:
         self._pipeline = pipeline
@@ -44,7 +44,7 @@ class Remote:
         sha256, size = self._connection.upload_document(states.manifest())
         self._manifest = {"path": states.MANIFEST, "sha256": sha256, "size_bytes": size}
         self._code: dict[Callable[..., Any], code.Code] = {}
-        # How often each step that is never cached has been called with each key.
+        # Number of calls per key, for steps with `cache=False`.
         self._repeats: collections.Counter[str] = collections.Counter()
 
     def drive(self, arguments: inspect.BoundArguments) -> Any:
@@ -61,7 +61,7 @@ class Remote:
         return value
 
     def is_in_step(self) -> bool:
-        """Steps have processes of their own."""
+        """Always False, because steps run in other processes."""
         return False
 
     def deploy(self, body: dict[str, Any]) -> Deployment:
@@ -69,7 +69,7 @@ class Remote:
         return deployments.decide(self._connection, self._run, self._pipeline.name, body)
 
     def run(self, step: Step, calls: Iterable[Call], count: int) -> list[Result]:
-        """Gets the result of each call. After a failure it starts no more, and lets those end that have started."""
+        """Returns the result of each call. After a failure, starts no more runs and waits for those in flight."""
         if step.function not in self._code:
             self._code[step.function] = code.Code(step)
         packages = code.packages(step.resources.get("requirements_path", self._spec.get("requirements_path")))
@@ -95,7 +95,7 @@ class Remote:
     def _complete(self, step: Step, request: dict[str, Any]) -> None:
         if not step.cache:
             self._repeats[request["key"]] += 1
-            # Nor does it share a run with another pipeline.
+            # Make the key unique, so that no other call or pipeline shares the run.
             request["key"] = fingerprints.digest(request["key"], self._run, self._repeats[request["key"]])
         tags = {key: value for key, value in self._pipeline.tags.items() if key not in self._spec["tags"]}
         options = {**step.resources, "tags": {**tags, **step.resources.get("tags", {})}}
@@ -103,7 +103,7 @@ class Remote:
 
 
 def _bypass(step: Step, request: Request) -> Optional[str]:
-    """The reason to use no run of another pipeline, if there is one."""
+    """Returns the reason to bypass the cache, if there is one."""
     if not step.cache:
         return "cache=False"
     if command_line.is_fresh:
@@ -123,9 +123,9 @@ class _Runs:
         self._step = step
         self._count = count
         self._progress = progress
-        # The request of each run that is under way, and the calls that it answers. Equal calls share a run.
+        # For each run in flight: its request, and the indices of its calls. Identical calls share a run.
         self._waiting: dict[str, tuple[Request, list[int]]] = {}
-        # Runs that had succeeded when they were asked for, and runs that repeat one whose result was lost.
+        # Runs that had already succeeded at submission, and reruns of steps whose result was lost.
         self._known: set[str] = set()
         self._repeated: set[str] = set()
 

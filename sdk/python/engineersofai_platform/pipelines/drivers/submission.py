@@ -1,4 +1,4 @@
-"""A pipeline that is called on a laptop: the program `platform` submits it, and shows its log until it ends."""
+"""Submits a pipeline that is called outside the platform, and follows its log until it ends."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def submit(pipeline: PipelineDefinition, arguments: inspect.BoundArguments) -> Optional[Result]:
-    """Runs the pipeline on the platform. Gives a reference to what it has returned."""
+    """Runs the pipeline on the platform, and returns a reference to its return value."""
     variables.check_guard(pipeline.name)
     main = sys.modules["__main__"]
     is_of_script = vars(main).get(pipeline.name) is pipeline

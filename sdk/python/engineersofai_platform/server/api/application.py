@@ -1,4 +1,4 @@
-"""The routes: `/predict` for people, the Open Inference Protocol for programs, health and metrics."""
+"""The HTTP routes: `/predict`, the Open Inference Protocol, health checks and metrics."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def _csv(request: Request, model: Model, content: bytes, label: Optional[str] = 
 
 
 def application(serving: Service) -> ASGIApp:
-    """Every route."""
+    """Builds the ASGI application."""
 
     def named(model: Model, request: Request) -> None:
         name, version = request.path_params["name"], request.path_params.get("version", model.version)
@@ -88,7 +88,7 @@ def application(serving: Service) -> ASGIApp:
         def read(model: Model, content: Any) -> InferenceRequest:
             named(model, request)
             parsed_request = tensors.Request(content, request.headers.get(tensors.JSON_LENGTH), model.inputs)
-            # What each output is of the model's: the names that MLServer has for them are known, too.
+            # Maps requested output names to model outputs. MLServer's names are accepted too.
             known = {"output": PREDICTIONS, "predict": PREDICTIONS}
             if model.predictor.probabilities is not None:
                 known.update(predict_proba=PROBABILITIES, probabilities=PROBABILITIES)
@@ -156,7 +156,7 @@ def application(serving: Service) -> ASGIApp:
         def read(model: Model, content: Any) -> InferenceRequest:
             if model.example is None:
                 raise NotServed(f"{serving.title()} cannot be validated: {model.warm_up_error}")
-            # The platform asks for these, and nobody learns from them what people ask.
+            # These are the platform's own probes, so exclude them from drift monitoring.
             return predicted(model, inputs.rows_of(inputs.example_body(model.example)), False)
 
         return JSONResponse(await serving.predict(request, read))
@@ -215,7 +215,7 @@ def application(serving: Service) -> ASGIApp:
     )
 
     async def direct(scope: Scope, receive: Receive, send: Send) -> None:
-        # The one route that is asked thousands of times a second does without looking for it.
+        # Fast path: the busiest route bypasses the router.
         if scope.get("path") != "/predict" or scope.get("method") != "POST":
             await others(scope, receive, send)
             return
@@ -226,10 +226,10 @@ def application(serving: Service) -> ASGIApp:
 
 
 def _instrumented(serving: Service, path: str, handler: Handler) -> Handler:
-    """Counts a route's requests, names each, and puts every error into one shape."""
+    """Wraps a handler with metrics, a request id and uniform error responses."""
 
     def failed(message: str, status: int, headers: Optional[dict[str, str]] = None) -> Response:
-        # OpenAI's clients look for the words in an object.
+        # OpenAI clients expect the error as an object.
         kind = "invalid_request_error" if status < 500 else "server_error"
         error = {"message": message, "type": kind, "param": None, "code": None} if path.startswith("/v1/") else message
         return JSONResponse({"error": error}, status, headers)
@@ -250,10 +250,10 @@ def _instrumented(serving: Service, path: str, handler: Handler) -> Handler:
             except UnknownEncoding as error:
                 response = failed(str(error), 415, {"accept-encoding": "gzip, deflate"})
             except (ClientDisconnect, Disconnected):
-                # Nobody hears it, and it is no failure of the model's.
+                # The client disconnected, which must not count as a model failure.
                 response = Response(status_code=499)
             except Unavailable as error:
-                # The one answer with this header: the model was not asked, so another may be.
+                # Only this response has Retry-After. The model was not called, so another replica can safely be tried.
                 response = failed(str(error), 503, {"retry-after": "1"})
             except Exception as error:  # the model's own code may raise anything
                 message = f"the model failed on this input: {type(error).__name__}: {error}"
@@ -267,17 +267,17 @@ def _instrumented(serving: Service, path: str, handler: Handler) -> Handler:
 
 
 def _address(model: Model, request: Request) -> str:
-    """Where this version answers, as whoever asks reaches it."""
+    """Returns this version's base URL as the client sees it."""
     host = request.headers.get("x-forwarded-host", "")
     if not re.fullmatch(r"[A-Za-z0-9.:\[\]_-]+", host):
         return str(request.base_url).rstrip("/") if request.headers.get("host") else "/"
-    # The gateway has it below the model's name.
+    # The gateway serves each model under its name.
     scheme = "https" if request.headers.get("x-forwarded-proto") == "https" else "http"
     return f"{scheme}://{host}/{model.name}/v{model.version}"
 
 
 def _openapi(model: Model, address: str) -> dict[str, Any]:
-    """What `/predict` takes and answers, read off the model's signature."""
+    """Builds the OpenAPI document of `/predict` from the model's signature."""
     row = inputs.schema(model.inputs)
     rows = {"type": "array", "items": row, "minItems": 1}
     request_body: dict[str, Any] = {"schema": {"oneOf": [rows, {"type": "object", "properties": {"rows": rows}}]}}

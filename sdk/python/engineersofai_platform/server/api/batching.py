@@ -1,10 +1,9 @@
-"""The model's calls: each answers all requests that wait by then.
+"""Dynamic batching: each model call handles all requests that are queued at that moment.
 
-A model takes hardly longer for twenty rows than for one. So requests do not wait for each other, but together: the
-model's next call has the rows of all of them, and nothing is ever held back to wait for more. That is only done where
-each row's answer does not depend on the others'.
+A model takes little longer for twenty rows than for one. Requests are never delayed to fill a batch, and are batched
+only if each row's prediction is independent of the other rows.
 
-Texts take many steps each. A text that is complete is answered at once, and one that waits joins between two steps.
+Text generation uses continuous batching: a finished text is returned at once, and queued ones join between tokens.
 """
 
 from __future__ import annotations
@@ -27,16 +26,16 @@ if TYPE_CHECKING:
     from ..model import Model
 
 
-# Most requests are answered sooner, and watching a connection costs more than a row does.
+# Delay before watching for a disconnect. Most requests finish sooner, and watching costs more than a prediction.
 DISCONNECT_CHECK_SECONDS = 0.25
 
 
 class Disconnected(Exception):
-    """The caller has gone while the request waited."""
+    """The client disconnected while its request was queued."""
 
 
 class _PendingRequest:
-    """One request's rows, and whoever waits for their answer."""
+    """A queued request, and the future for its result."""
 
     def __init__(
         self, part: Any, rows: int, outputs: tuple[str, ...], finish: Callable[[dict[str, Any]], Any], key: object
@@ -45,28 +44,28 @@ class _PendingRequest:
         self.rows = rows
         self.outputs = outputs
         self.finish = finish
-        # What can go into one call has the same.
+        # Only requests with equal keys can share a batch.
         self.key = key
         self.loop = asyncio.get_running_loop()
         self.future: asyncio.Future[Any] = self.loop.create_future()
-        # How a language model writes, where the part is texts to write and no rows.
+        # Sampling options, if this is a text generation request.
         self.sampling: dict[str, Any] | None = None
         self.result: Any = None
         self.error: BaseException | None = None
         self.is_disconnected = False
 
     def watch(self, wait_for_disconnect: Callable[[], Awaitable[Any]]) -> None:
-        """Notes when the caller has gone. The request still waits for its turn, so that a model that hangs is noticed."""
+        """Flags the request when its client disconnects. It stays queued, so that a stalled model is detected."""
         watching = asyncio.ensure_future(wait_for_disconnect())
         watching.add_done_callback(lambda _: setattr(self, "is_disconnected", True))
         self.future.add_done_callback(lambda _: watching.cancel())
 
 
 def _resolve_futures(completed: list[_PendingRequest]) -> None:
-    """In the event loop: wakes everybody who waits."""
+    """Completes the futures of these requests. Must run in the event loop."""
     for request in completed:
         if request.future.done():
-            # Nobody waits any more.
+            # The request was cancelled.
             continue
         if request.error is not None:
             request.future.set_exception(request.error)
@@ -75,15 +74,15 @@ def _resolve_futures(completed: list[_PendingRequest]) -> None:
 
 
 class Batcher:
-    """Asks a model in threads of its own, so that the event loop keeps every connection alive."""
+    """Calls the model in worker threads, so that the event loop stays responsive."""
 
     def __init__(self, model: Model, concurrency: int) -> None:
         self._model = model
-        # What the event loop has read, and what the model's threads have yet to take.
+        # New requests collect in `_incoming` on the event loop, and then move to `_waiting` for the workers.
         self._incoming: list[_PendingRequest] = []
         self._waiting: deque[_PendingRequest] = deque()
         self._changed = threading.Condition()
-        # When a call last ended, or told a part of its answer, for whoever judges whether the model hangs.
+        # When the model last finished a call or streamed a token. Used to detect stalls.
         self.ended = time.monotonic()
         for _ in range(concurrency):
             threading.Thread(target=self._loop, name="model", daemon=True).start()
@@ -96,9 +95,9 @@ class Batcher:
         outputs: tuple[str, ...] = (PREDICTIONS,),
         wait_for_disconnect: Optional[Callable[[], Awaitable[Any]]] = None,
     ) -> Any:
-        """What `finish` makes of the answers to these rows, by the names of the outputs.
+        """Queues rows for prediction, and returns the result of `finish` on the outputs by name.
 
-        `leaves` returns when the caller has gone: rows that still wait then are not given to the model.
+        If `wait_for_disconnect` returns while the rows are still queued, they are not passed to the model.
         """
         request = _PendingRequest(part, rows, outputs, finish, (outputs, self._model.input_schema.shape_of(part)))
         if wait_for_disconnect is None:
@@ -110,8 +109,8 @@ class Batcher:
             timer.cancel()
 
     async def write(self, texts: list[Generation], options: dict[str, Any]) -> list[Completion]:
-        """What a language model writes after some prompts."""
-        # Whoever gives a seed wants the same text again, and what it is written with changes it.
+        """Queues prompts for generation, and returns their completions."""
+        # A seeded request is never batched, because other texts in the batch would change its output.
         key = object() if "seed" in options else tuple(sorted(options.items()))
         request = _PendingRequest(texts, len(texts), (), lambda _: [text.written for text in texts], key)
         request.sampling = options
@@ -120,7 +119,7 @@ class Batcher:
     async def _wait_for(self, request: _PendingRequest) -> Any:
         self._incoming.append(request)
         if len(self._incoming) == 1:
-            # Once the event loop has read all that has come by now: else the first would go by itself.
+            # Let the event loop read the other pending requests first, so that they join the same batch.
             request.loop.call_soon(self._enqueue)
         return await request.future
 
@@ -143,11 +142,11 @@ class Batcher:
                 self._complete(batch)
             else:
                 self._generate(batch, is_open=True)
-            # Else they stay in memory until somebody asks again.
+            # Free the batch now, instead of when the next request arrives.
             del batch
 
     def _next_batch(self) -> list[_PendingRequest]:
-        """The first that waits, and all others that can go with it."""
+        """Dequeues the oldest request and all that can share its batch."""
         first = self._waiting.popleft()
         batch, rows, left = [first], first.rows, []
         language = self._model.predictor.language
@@ -173,13 +172,13 @@ class Batcher:
             completed[0].loop.call_soon_threadsafe(_resolve_futures, completed)
 
     def _generate(self, batch: list[_PendingRequest], is_open: bool) -> None:
-        """Answers each as soon as its texts are complete. If `is_open`, also requests that come meanwhile."""
+        """Generates texts, and completes each request as soon as it is done. With `is_open`, new ones may join."""
         language, key, options = self._model.predictor.language, batch[0].key, batch[0].sampling
         assert language is not None and options is not None
 
         def more(texts: list[Generation]) -> list[Generation]:
             with self._changed:
-                # Only the first that waits may join: else a request of another kind would wait for ever.
+                # Only the head of the queue may join. Otherwise an incompatible request could starve.
                 first = self._waiting[0] if is_open and self._waiting else None
                 if first is None or first.key != key or not language.can_join(texts, first.part):
                     return []
@@ -197,7 +196,7 @@ class Batcher:
         except Exception as error:  # the model's own code may raise anything
             complete_finished()
             if len(batch) > 1:
-                # The others go on from where they are, without the text that the model does not take.
+                # Bisect to isolate the failing request. The others continue from their current token.
                 for half in (batch[: len(batch) // 2], batch[len(batch) // 2 :]):
                     self._generate(half, is_open=False)
             elif batch:
@@ -222,7 +221,7 @@ class Batcher:
             if len(batch) == 1:
                 batch[0].error = error
                 return
-            # One of them has a row that the model does not take, and the others must not suffer from it.
+            # Bisect the batch, so that only the request with the bad row fails.
             middle = len(batch) // 2
             self._predict(batch[:middle])
             self._predict(batch[middle:])
@@ -230,12 +229,12 @@ class Batcher:
         for request, part in zip(batch, parts):
             try:
                 request.result = request.finish(part)
-            except Exception as error:  # an answer that has no JSON
+            except Exception as error:  # for example, an output that JSON cannot represent
                 request.error = error
 
 
 def _split(predictions: dict[str, Any], rows: list[int]) -> list[dict[str, Any]]:
-    """Each request's part of the answers."""
+    """Splits a batch's outputs by request."""
     if len(rows) == 1:
         return [predictions]
     for name, result_for in predictions.items():

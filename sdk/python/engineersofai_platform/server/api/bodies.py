@@ -1,4 +1,4 @@
-"""Bodies of requests as their senders pack them."""
+"""Decompresses and parses request bodies."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ if TYPE_CHECKING:
 
 
 class TooLarge(Exception):
-    """The body passes the limit."""
+    """The body exceeds the size limit."""
 
     def __init__(self, max_bytes: int) -> None:
         super().__init__(f"the body is larger than {max_bytes >> 20} MiB; send fewer rows at once")
 
 
 class UnknownEncoding(Exception):
-    """The body is packed in a way that is not known here."""
+    """The body has an unsupported Content-Encoding."""
 
 
 def unpacked(content: bytearray, encoding: str, max_bytes: int) -> Union[bytes, bytearray]:
-    """The body without its `content-encoding`. The limit holds for what comes out: a few bytes may hold gigabytes."""
+    """Decompresses the body. The limit applies to the decompressed size, to stop decompression bombs."""
     for name in reversed([item.strip().lower() for item in encoding.split(",")]):
         if name in ("", "identity"):
             continue
@@ -37,9 +37,9 @@ def unpacked(content: bytearray, encoding: str, max_bytes: int) -> Union[bytes, 
 def _inflated(content: bytearray, name: str, max_bytes: int) -> bytearray:
     found, left = bytearray(), bytes(content)
     try:
-        # A gzip file may consist of several.
+        # A gzip stream may have several members.
         while left:
-            # Either format is told by its first bytes.
+            # wbits=47 detects the gzip or zlib header automatically.
             reader = zlib.decompressobj(wbits=47)
             found += reader.decompress(left, max_bytes + 1 - len(found))
             if len(found) > max_bytes:
@@ -53,7 +53,7 @@ def _inflated(content: bytearray, name: str, max_bytes: int) -> bytearray:
 
 
 def parsed(content: Union[bytes, bytearray]) -> Any:
-    """The body's JSON."""
+    """Parses a JSON body."""
     try:
         return json.loads(content)
     except (ValueError, RecursionError) as error:

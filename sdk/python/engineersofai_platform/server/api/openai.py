@@ -1,6 +1,6 @@
-"""The routes by which most tools ask language models: embeddings, completions and chat, as OpenAI's clients do.
+"""OpenAI-compatible routes for embeddings, completions and chat.
 
-What such a request can ask for and this server cannot do is refused: an ignored option would be a wrong answer.
+Unsupported options are rejected, because ignoring them would silently give wrong results.
 """
 
 from __future__ import annotations
@@ -33,17 +33,17 @@ if TYPE_CHECKING:
     from ..backends.truncation import TokenLimit
     from ..model import Model
 
-# Options that change nothing here, and those that are given to the model under another name.
+# Options that are safe to ignore, and sampling options with their valid ranges.
 _IGNORED_OPTIONS = {"model", "user", "metadata", "store", "stream_options", "service_tier", "parallel_tool_calls"}
 _SAMPLING = {"temperature": (0, 2), "top_p": (0, 1), "top_k": (0, 1_000_000), "seed": (-(2**63), 2**63 - 1)}
 MAX_TEXTS = 2048
-# Whoever stands between gives up a stream that is silent for longer, and a text may have to wait for others.
+# Proxies close idle streams, and a request may be queued for a long time.
 KEEP_ALIVE_SECONDS = 15.0
 MAX_CHOICES = 16
 
 
 def routes(serving: Service) -> list[tuple[str, str, Callable[[Request], Awaitable[Response]]]]:
-    """Path, method and answer of each."""
+    """Returns the path, method and handler of each route."""
 
     def named() -> dict[str, Any]:
         return {"id": serving.ready().name, "object": "model", "created": 0, "owned_by": "platform"}
@@ -115,7 +115,7 @@ def _body(model: Model, content: Any) -> dict[str, Any]:
 
 def _reject_unknown(body: dict[str, Any], known: set[str]) -> None:
     for name, value in body.items():
-        # Clients also send the defaults of what they do not use.
+        # Clients also send default values for options that they do not use.
         if name not in known | _IGNORED_OPTIONS and value not in (None, 0, False, [], {}, "", {"type": "text"}):
             raise InvalidRequest(f"{name} is not supported here; the supported options are {', '.join(sorted(known))}")
 
@@ -152,7 +152,7 @@ def _vectors(predictions: Any, is_packed: bool) -> list[Any]:
 
 
 class _CompletionRequest:
-    """A request for text: what the model writes on from, and how."""
+    """A validated completion or chat request."""
 
     def __init__(self, model: Model, body: dict[str, Any], is_chat: bool) -> None:
         found: Optional[TextGenerator] = model.predictor.language
@@ -170,7 +170,7 @@ class _CompletionRequest:
         wanted = body.get("max_completion_tokens") or body.get("max_tokens")
         if wanted is not None and (type(wanted) is not int or wanted < 1):
             raise InvalidRequest(f"max_tokens is {wanted!r}; it must be a positive integer")
-        # Without a limit a completion is short, and a chat as long as it takes.
+        # As in OpenAI's API, completions default to 16 tokens, and chats have no such default.
         wanted = 16 if wanted is None and not is_chat else wanted
         self.token_budgets = [found.token_budget(prompt, wanted) for prompt in self.prompts]
         self.stops = _texts(body["stop"], "stop") if body.get("stop") else []
@@ -183,7 +183,7 @@ class _CompletionRequest:
         self.sampling = _sampling(body)
 
     def texts(self, emit: Callable[[int, str], None], ended: threading.Event) -> list[Generation]:
-        """What is to be written: each prompt as often as it has choices."""
+        """Returns one generation per prompt and choice."""
         body = [
             (prompt, token_budget)
             for prompt, token_budget in zip(self.prompts, self.token_budgets)
@@ -195,13 +195,13 @@ class _CompletionRequest:
         ]
 
     def usage(self, written: list[Completion]) -> dict[str, int]:
-        """Tokens read and written."""
+        """Returns the token counts for the response's `usage`."""
         read, wrote = sum(map(len, self.prompts)), sum(item.tokens for item in written)
         return {"prompt_tokens": read, "completion_tokens": wrote, "total_tokens": read + wrote}
 
 
 def _sampling(body: dict[str, Any]) -> dict[str, Any]:
-    """How the next token is chosen; what is not said is as the model has it."""
+    """Converts the request's sampling options. Omitted ones keep the model's defaults."""
     options: dict[str, Any] = {}
     for name, (low, high) in _SAMPLING.items():
         value = body.get(name)
@@ -228,14 +228,14 @@ def _messages(given: Any) -> list[dict[str, str]]:
             content = "".join(str(part.get("text")) for part in content)
         if not isinstance(content, str) or not isinstance(message.get("role"), str):
             raise InvalidRequest("each message needs a role, and text as its content")
-        # OpenAI's newer name for the same, which templates do not know.
+        # "developer" is OpenAI's newer name for "system", which chat templates do not know.
         role = "system" if message["role"] == "developer" else message["role"]
         messages.append({"role": role, "content": content})
     return messages
 
 
 async def _wait_for_disconnect(request: Request) -> None:
-    """Waits until whoever asks has gone, also by losing patience: others wait for the model."""
+    """Returns when the client disconnects, so that the model can be freed for other requests."""
     while (await request.receive())["type"] != "http.disconnect":
         pass
 
@@ -252,7 +252,7 @@ async def _complete(serving: Service, request: Request, is_chat: bool) -> Respon
     head = {"id": f"cmpl-{uuid.uuid4().hex}", "created": int(time.time()), "model": model.name}
 
     def emit(at: int, text: str) -> None:
-        # A long text is no model that hangs.
+        # Record progress, so that a long generation is not mistaken for a stall.
         calls.ended = time.monotonic()
         if order.is_stream:
             loop.call_soon_threadsafe(pieces.put_nowait, (at, text))
@@ -283,7 +283,7 @@ async def _complete(serving: Service, request: Request, is_chat: bool) -> Respon
                 try:
                     piece = await asyncio.wait_for(pieces.get(), KEEP_ALIVE_SECONDS)
                 except asyncio.TimeoutError:
-                    # A comment, which clients pass over.
+                    # An SSE comment, which clients ignore.
                     yield ": still writing\n\n"
                     continue
                 if piece is None:
@@ -292,7 +292,7 @@ async def _complete(serving: Service, request: Request, is_chat: bool) -> Respon
                 yield event({"choices": [_choice(at, text, None, is_chat, True)]})
             try:
                 written = writing.result()
-            except Exception as error:  # the status has gone out: the reason can only follow it
+            except Exception as error:  # the status is already sent, so report the error in the stream
                 yield f"data: {json.dumps({'error': {'message': f'{type(error).__name__}: {error}'}})}\n\n"
                 return
             for at, item in enumerate(written):
@@ -301,7 +301,7 @@ async def _complete(serving: Service, request: Request, is_chat: bool) -> Respon
                 yield event({"choices": [], "usage": order.usage(written)})
             yield "data: [DONE]\n\n"
         finally:
-            # Whoever has gone does not want the rest.
+            # Stop generating if the client has disconnected.
             ended.set()
 
     return StreamingResponse(events(), media_type="text/event-stream")

@@ -24,25 +24,25 @@ if TYPE_CHECKING:
     from ..model import Model
 
 
-# Requests with a body that wait or are answered, and what they hold in memory.
+# Limits on queued and running requests, and on the total size of their bodies.
 MAX_IN_FLIGHT = 512
 MAX_BYTES_IN_FLIGHT = 256 << 20
-# Requests that wait while no answer comes for so long say that the model hangs: it must not look as if it served.
+# With this many queued requests and no progress for this long, the model counts as stalled and not ready.
 STALL_MIN_REQUESTS, STALL_SECONDS = 32, 10.0
-# A body that is read in the event loop: a larger one would keep the others waiting.
+# Larger bodies are parsed in a worker thread, so that they do not block the event loop.
 SMALL_BYTES = 64 << 10
 
 
 class Unavailable(Exception):
-    """There is no model to ask yet, or no more."""
+    """The server is loading, overloaded or stopping (503)."""
 
 
 class NotServed(Exception):
-    """What was asked for is not here: another model, or an example of one that has none."""
+    """The requested model or example does not exist here (404)."""
 
 
 class Service:
-    """What the process serves, and what is counted of it."""
+    """The served model, with admission control and request metrics."""
 
     def __init__(self, concurrency: int, max_body_bytes: int, drift_seconds: float) -> None:
         self.model: Optional[Model] = None
@@ -69,7 +69,7 @@ class Service:
         )
 
     def serve(self, model: Model) -> None:
-        """Serves a model from now on, once it has answered what it is known to take."""
+        """Warms up the model and starts serving it."""
         model.warm_up()
         if model.reference is not None and self.drift_seconds > 0:
             self.watch = DriftMonitor(
@@ -79,11 +79,11 @@ class Service:
         self.model = model
 
     def title(self) -> str:
-        """Name and version."""
+        """Returns the model's name and version, for messages."""
         return f"{self.model.name} {self.model.version}" if self.model else "no model"
 
     def admit(self, own: int = 0) -> Model:
-        """The model, while it can take one more request, of which `own` are counted already."""
+        """Returns the model, or raises Unavailable if overloaded. `own` is 1 if this request is already counted."""
         if self.model is None:
             raise Unavailable("the model is being loaded")
         if self.in_flight - own >= MAX_IN_FLIGHT or self.bytes_in_flight > MAX_BYTES_IN_FLIGHT:
@@ -95,13 +95,13 @@ class Service:
         return self.model
 
     def ready(self) -> Model:
-        """The model, while requests are welcome."""
+        """Returns the model, or raises Unavailable if the server is not ready."""
         if self.is_draining:
             raise Unavailable("this server is stopping")
         return self.admit()
 
     async def predict(self, request: Request, read: Callable[[Model, Any], InferenceRequest]) -> Any:
-        """Answers a request's body, which `read` makes rows of."""
+        """Parses the request body with `read`, and runs the prediction."""
 
         def validate(model: Model, content: Any) -> tuple[Any, InferenceRequest]:
             body = read(model, content)
@@ -110,22 +110,22 @@ class Service:
         with self._track() as held:
             part, body = (await self._parse_body(request, validate, held))[0]
             assert self.calls is not None
-            # The body is read, so the next message says that the caller has gone.
+            # The body has been read, so the next ASGI message can only be a disconnect.
             return await self.calls.predict(part, len(body.rows), body.finish, body.outputs, request.receive)
 
     async def parse_body(self, request: Request, make: Callable[[Model, Any], Any]) -> tuple[Any, Model]:
-        """What `make` makes of a request's body, and the model that it was made for."""
+        """Parses the request body with `make`. Returns the result and the model."""
         with self._track() as held:
             return await self._parse_body(request, make, held)
 
     async def track(self, result_for: Awaitable[Any]) -> Any:
-        """An answer that counts as under way until it is there."""
+        """Awaits `answer` while counting it as in flight."""
         with self._track():
             return await result_for
 
     @contextlib.contextmanager
     def _track(self) -> Iterator[list[int]]:
-        """Counts a request, and the bytes that are put into the list."""
+        """Counts a request as in flight. On exit, releases the byte counts added to the yielded list."""
         held: list[int] = []
         self.in_flight += 1
         try:
@@ -137,7 +137,7 @@ class Service:
     async def _parse_body(
         self, request: Request, make: Callable[[Model, Any], Any], held: list[int]
     ) -> tuple[Any, Model]:
-        # The request counts already.
+        # This request is already counted as in flight.
         model = self.admit(1)
         content = await self._read(request)
         held.append(len(content))
@@ -147,7 +147,7 @@ class Service:
         def parse_body() -> Any:
             return make(model, unpacked(content, encoding, self.max_body_bytes))
 
-        # Others must not wait until a large one is read.
+        # Parsing a large or compressed body would block the event loop.
         is_small = len(content) <= SMALL_BYTES and not encoding
         return (parse_body() if is_small else await anyio.to_thread.run_sync(parse_body)), model
 
@@ -161,7 +161,7 @@ class Service:
 
 
 class InferenceRequest:
-    """Rows of a request, the outputs that it wants, and what makes its answer of them."""
+    """A parsed request: its rows, the requested outputs, and the function that builds the response."""
 
     def __init__(
         self, rows: list[Any], finish: Callable[[dict[str, Any]], Any], outputs: tuple[str, ...] = (PREDICTIONS,)
@@ -171,7 +171,7 @@ class InferenceRequest:
         self.outputs = outputs
 
     def with_notes(self, notes: list[str]) -> InferenceRequest:
-        """The same request, whose response also says how its CSV was read."""
+        """Returns a copy whose response includes notes on how the CSV was read."""
         return InferenceRequest(
             self.rows, lambda predictions: {**self.finish(predictions), "notes": notes}, self.outputs
         )

@@ -15,7 +15,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# The protocol's names of types, beside NumPy's.
+# Maps the protocol's datatypes to NumPy's.
 DATATYPES = {
     "BOOL": "bool",
     "UINT8": "uint8",
@@ -34,21 +34,21 @@ DATATYPES = {
 
 
 def datatype(dtype: str) -> str:
-    """The protocol's name of a NumPy type; text and all that has none is `BYTES`."""
+    """Returns the protocol's name for a NumPy dtype. Strings and unsupported types are `BYTES`."""
     return next((name for name, known in DATATYPES.items() if known == dtype), "BYTES")
 
 
-# NumPy has no more.
+# NumPy's limit.
 MAX_DIMENSIONS = 32
 
 
-# The extension by which data follow the JSON as they lie in memory, and the header that tells where it ends.
+# The protocol extension for raw tensor data after the JSON, and the header with the JSON's length.
 BINARY = "binary_tensor_data"
 JSON_LENGTH = "inference-header-content-length"
 
 
 class Request:
-    """An inference request: its rows, and the outputs that it wants."""
+    """A parsed inference request: its rows and requested outputs."""
 
     def __init__(self, content: Any, json_length: Optional[str], side: Optional[dict[str, Any]]) -> None:
         tail = b""
@@ -66,7 +66,7 @@ class Request:
         if not isinstance(outputs, list) or not all(isinstance(item, dict) and "name" in item for item in outputs):
             raise InvalidRequest('outputs must be a list of objects with a name: [{"name": "output"}]')
         self.is_binary = _parameter(body, "binary_data_output", False)
-        # Each output's name, and whether its data are wanted as they lie in memory.
+        # For each requested output, whether to return it as binary data.
         self.outputs = {str(item["name"]): _parameter(item, "binary_data", self.is_binary) for item in outputs}
 
 
@@ -76,7 +76,7 @@ def _parameter(holder: dict[str, Any], name: str, default: Any) -> Any:
 
 
 def _with_data(given: list[Any], tail: bytes) -> list[Any]:
-    """The inputs, each with its data: those that follow the JSON are read from there, one after the other."""
+    """Fills in the data of binary inputs from the bytes that follow the JSON."""
     tensors = []
     for tensor in given:
         size = _parameter(tensor, "binary_data_size", None) if isinstance(tensor, dict) else None
@@ -98,7 +98,7 @@ def _unpacked(data: bytes, kind: str) -> list[Any]:
         if len(data) % dtype.itemsize:
             raise InvalidRequest(f"{len(data)} bytes is not a multiple of the size of {kind}")
         return numpy.frombuffer(data, dtype).tolist()  # type: ignore[no-any-return]
-    # Each text after its length.
+    # Each string has a 4-byte length prefix.
     texts, index = [], 0
     while index < len(data):
         end = index + 4 + int.from_bytes(data[index : index + 4], "little")
@@ -113,8 +113,7 @@ def _unpacked(data: bytes, kind: str) -> list[Any]:
 
 
 def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
-    """The rows of the inputs: an object each where they are named as the signature names its columns, else the
-    first axis of the one that there is."""
+    """Converts named tensors to records. A single tensor that is not a column is split along its first axis."""
     tensors = {}
     for tensor in given:
         if not isinstance(tensor, dict) or not {"name", "shape", "datatype", "data"} <= set(tensor):
@@ -128,27 +127,27 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
     names = {str(item["name"]) for item in side.get("columns", [])} or set(side.get("fields", []))
     if len(tensors) == 1 and set(tensors) != names:
         rows = next(iter(tensors.values()))
-        # Clients that send lists give them a second axis.
+        # Some clients send a flat list with the shape (n, 1).
         takes_values = (side.get("items") or {}).get("kind") == "scalar" or side.get("shape") == [-1]
         return _without_second_axis(rows) if takes_values else rows
-    # And so they do with the columns of tables.
+    # Table columns may also have the shape (n, 1).
     tensors = {name: _without_second_axis(rows) if _is_flat(side, name) else rows for name, rows in tensors.items()}
     return [dict(zip(tensors, row)) for row in zip(*tensors.values())]
 
 
 def input_metadata(side: Optional[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The tensors of a signature's inputs: records are sent field by field."""
+    """Describes a signature's input tensors. Each field of a record is one tensor."""
     return described(_of_records(side), "input")
 
 
 def _of_records(side: Optional[dict[str, Any]]) -> dict[str, Any]:
-    """A signature, or of a list of records that of one record."""
+    """Unwraps the signature of a list of records to that of one record."""
     items = (side or {}).get("items") or {}
     return items if items.get("kind") == "mapping" else side or {}
 
 
 def _is_flat(side: dict[str, Any], name: str) -> bool:
-    """Whether each row has one value there."""
+    """Whether this input has one scalar per row."""
     field = (side.get("fields") or {}).get(name) or {}
     return side.get("kind") == "table" or field.get("kind") == "scalar" or field.get("shape") == [-1]
 
@@ -159,7 +158,7 @@ def _without_second_axis(rows: list[Any]) -> list[Any]:
 
 
 def _nested(tensor: dict[str, Any]) -> list[Any]:
-    """The data as lists within lists, as the shape says."""
+    """Validates a tensor's data against its shape, and returns it as nested lists."""
     shape, data = tensor["shape"], tensor["data"]
     is_shape = isinstance(shape, list) and 0 < len(shape) <= MAX_DIMENSIONS
     if not is_shape or not all(type(size) is int and size > 0 for size in shape):
@@ -167,7 +166,7 @@ def _nested(tensor: dict[str, Any]) -> list[Any]:
     if not isinstance(data, list):
         raise InvalidRequest(f"the data of {tensor['name']} must be a list")
     flat = data
-    # Flat, or nested as the shape is: nothing between.
+    # The data must be either flat or fully nested.
     for _ in shape[1:] if data and isinstance(data[0], list) else []:
         if not all(isinstance(part, list) for part in flat):
             raise InvalidRequest(f"the data of {tensor['name']} is nested differently from its shape")
@@ -209,14 +208,14 @@ def described(side: Optional[dict[str, Any]], name: str) -> list[dict[str, Any]]
 
 
 def outputs(result_for: Any, name: str) -> list[dict[str, Any]]:
-    """An answer as tensors: one, or for a model that names its answers one for each."""
+    """Converts a prediction to one tensor, or to one per field if it has named fields."""
     if isinstance(result_for, dict) and result_for or hasattr(result_for, "columns"):
         return [_output(item, str(field)) for field, item in result_for.items()]
     return [_output(result_for, name)]
 
 
 def _output(result_for: Any, name: str) -> dict[str, Any]:
-    """An answer as a tensor, of the type that the model gave it."""
+    """Converts a prediction to a tensor of the same dtype."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     if hasattr(result_for, "detach"):
@@ -240,7 +239,7 @@ def _output(result_for: Any, name: str) -> dict[str, Any]:
 
 
 def packed(response: dict[str, Any], wanted: dict[str, bool], is_default: bool) -> tuple[bytes, Optional[int]]:
-    """The body of an answer, and the length of its JSON where data follow that."""
+    """Encodes a response. Returns the body, and the JSON's length if binary data follows it."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     tail = []

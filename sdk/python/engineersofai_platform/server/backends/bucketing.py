@@ -1,7 +1,7 @@
-"""Which texts go through a network together.
+"""Groups texts of similar length into batches.
 
-A network computes every text of a batch as if it were as long as the longest. On a processor that padding takes
-time, so texts of like length go together, as far as that saves more than another pass costs.
+Every text is padded to the longest in its batch, which costs time on a CPU. A batch is split when that saves more than
+an extra forward pass costs.
 """
 
 from __future__ import annotations
@@ -11,17 +11,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-# A pass reads all weights once, however little it computes. On a processor that takes as long as computing so many
-# characters.
+# The fixed cost of a forward pass on a CPU, which reads all weights, as an equivalent number of characters.
 PASS_CHARACTERS = 60
-# The same where the linear layers skip padding (`encoders`), which leaves a fifth of its cost.
+# The fixed cost is relatively higher when `encoders` reduces the cost of padding to a fifth.
 PASS_CHARACTERS_OF_SKIPPED_PADDING = 5 * PASS_CHARACTERS
 
 
 def groups(lengths: list[int], limit: int, pass_cost: int = PASS_CHARACTERS) -> list[list[int]]:
-    """The positions of texts of these lengths in groups of at most `most`, at the least cost of all passes together."""
+    """Partitions text indices into batches of at most `limit`, minimizing the total cost."""
     order = sorted(range(len(lengths)), key=lengths.__getitem__)
-    # For the first so many in that order: their least cost, and where the last of their groups begins.
+    # best[n] is the minimum cost of the n shortest texts, and the start of their last batch.
     best = [(0, 0)]
     for end, longest in enumerate(order, 1):
         starts = range(max(0, end - limit), end)
@@ -37,7 +36,7 @@ def groups(lengths: list[int], limit: int, pass_cost: int = PASS_CHARACTERS) -> 
 def by_length(
     texts: list[str], limit: int, result_for: Callable[[list[str]], Any], skips_padding: bool = False
 ) -> list[Any]:
-    """The answers to texts in their order, asked for group by group."""
+    """Predicts batch by batch, and returns the results in input order."""
     predictions: list[Any] = [None] * len(texts)
     pass_cost = PASS_CHARACTERS_OF_SKIPPED_PADDING if skips_padding else PASS_CHARACTERS
     for group in groups([len(text) for text in texts], limit, pass_cost):

@@ -1,4 +1,4 @@
-"""A text that a language model is writing: its tokens so far, and the pieces of it that are certain."""
+"""Tracks a text during generation, and decodes its tokens incrementally for streaming."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any, Optional
 
-# Tokens of the prompt that are decoded with those of the answer.
+# Number of prompt tokens that are decoded as context for the output.
 TOKENS_BEFORE = 8
 
 
 class Completion:
-    """What a model wrote."""
+    """A finished generation."""
 
     def __init__(self, text: str, tokens: int, reason: str) -> None:
         self.text = text
         self.tokens = tokens
-        # `stop` at an end of its own or at a stop word, `length` at the limit.
+        # `stop` after an end-of-sequence token or a stop string, and `length` at the token limit.
         self.reason = reason
 
 
 class Generation:
-    """One text to write: after which tokens, how many more at most, and until which words."""
+    """One text being generated: its prompt, token limit, stop strings and progress."""
 
     def __init__(
         self,
@@ -36,31 +36,30 @@ class Generation:
         self.prompt = prompt
         self.max_tokens = max_tokens
         self.stops = stops
-        # Gets each piece once it is certain.
+        # Called with each piece of text once it is final.
         self.emit = emit
-        # Set when nobody wants the rest.
+        # Set when the request is cancelled.
         self.ended = ended
-        # What has been written, and how many of its letters have gone out. A later call of the model goes on from here.
+        # The generated tokens, and the number of characters emitted. A restarted `generate` call continues from here.
         self.tokens: list[int] = []
         self.emitted = 0
-        # Present once it is complete.
+        # Set when the generation is finished.
         self.written: Optional[Completion] = None
 
     def length(self) -> int:
-        """Tokens that the model has to read before it can go on."""
+        """Returns the number of prompt tokens and generated tokens."""
         return len(self.prompt) + len(self.tokens)
 
     def tokens_left(self) -> int:
-        """How many more it may get."""
         return self.max_tokens - len(self.tokens)
 
 
 class Detokenizer:
-    """Makes text of tokens as they come. Holds back what may still become a stop word or another letter."""
+    """Decodes tokens incrementally. Holds back partial characters and possible prefixes of a stop string."""
 
     def __init__(self, tokenizer: Any, text: Generation, ends: set[Any]) -> None:
         self._tokenizer = tokenizer
-        # Whether a text begins with a space is only seen behind another one.
+        # Tokenizers drop a leading space unless other tokens precede it.
         self._before = text.prompt[-TOKENS_BEFORE:]
         self._skipped = len(self._decoded([]))
         self._generation = text
@@ -71,11 +70,11 @@ class Detokenizer:
         return str(self._tokenizer.decode(self._before + tokens, skip_special_tokens=True))
 
     def is_done(self) -> bool:
-        """Whether nothing more is wanted. What others are written with goes on meanwhile."""
+        """Whether this text is finished or cancelled. The rest of its batch may continue."""
         return self._generation.written is not None or self._generation.ended.is_set()
 
     def put(self, token: int) -> None:
-        """The next token."""
+        """Appends a generated token."""
         if self.is_done():
             self.end()
             return
@@ -89,12 +88,12 @@ class Detokenizer:
             self.end()
         elif not self._generation.tokens_left():
             self.end("length")
-        # Half of a letter is decoded as this.
+        # An incomplete UTF-8 sequence decodes to U+FFFD.
         elif not self._text.endswith("\ufffd"):
             self._emit_until(len(self._text) - max((len(stop) - 1 for stop in stops), default=0))
 
     def end(self, reason: str = "stop") -> None:
-        """Completes the text, unless it is complete."""
+        """Emits the remaining text and records the completion. Idempotent."""
         if self._generation.written is None:
             self._emit_until(len(self._text))
             self._generation.written = Completion(self._text, len(self._generation.tokens), reason)

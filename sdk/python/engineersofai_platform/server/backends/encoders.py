@@ -1,9 +1,8 @@
-"""Skips the tokens that a text classifier's answer does not depend on.
+"""Speeds up text classifiers by skipping the tokens that do not affect the result.
 
-On a processor nearly all of a transformer's time goes into its linear layers, which compute each token by itself. Two
-kinds of tokens are computed for nothing: padding, and in the last layers all but the first, which is the only one that
-an encoder such as BERT classifies by. No architecture is assumed: a network is tried when it is loaded, and stays as
-it is unless it gives the same answers both ways.
+On a CPU, a transformer spends nearly all its time in linear layers, which process each token independently. Padding is
+wasted work, and so are all tokens but the first in the last layers, because encoders such as BERT classify from the
+first. No architecture is assumed: the optimization is kept only if a probe at load time gives the same scores.
 """
 
 from __future__ import annotations
@@ -18,14 +17,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any, Optional
 
-# Of unequal lengths, and with more tokens than there are texts, so that the two axes can be told apart.
+# The texts differ in length and have more tokens than there are texts, so the batch and token axes differ in size.
 PROBE_TEXTS = ["a", "a good day to go out, and a bad day to stay in", "who is it"]
 # Allowed difference between scores, relative to the largest score.
 ROUNDING = 1e-5
 
 
 def optimize(model: Any, tokenizer: Any) -> bool:
-    """Makes a network for sequence classification skip unused tokens. False: it stays as it is."""
+    """Makes a sequence classifier skip unused tokens. Returns False if the model is left unchanged."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     if isinstance(getattr(model.forward, "shortcut", None), _Shortcut):
@@ -42,20 +41,20 @@ def optimize(model: Any, tokenizer: Any) -> bool:
 
 
 class _Shortcut:
-    """Stands in for `forward` of a network and of its linear layers."""
+    """Replaces the `forward` methods of a network and of its linear layers."""
 
     def __init__(self, model: Any) -> None:
         self._model = model
         self._replaced: list[tuple[Any, Optional[Callable[..., Any]]]] = []
-        # Layers of whose result only the first token is read.
+        # Layers whose output matters only for the first token.
         self._first_only: set[Any] = set()
-        # What stands in the place of a token that is skipped.
+        # The output value for skipped tokens.
         self._filler = 0.0
-        # The shape of the call under way, and where its real and its first tokens are. Several threads may ask.
+        # Per thread: the current call's shape, and the positions of its non-padding and first tokens.
         self._call = threading.local()
 
     def warm_up(self, probe: Any) -> bool:
-        """Installs itself, and says whether the network still answers the probe alike."""
+        """Installs the optimization, and returns whether the probe's scores are unchanged."""
         expected, layers = _answer_and_layers(self._model, probe)
         self._replace(self._model, self._network)
         self._model.forward.shortcut = self
@@ -72,7 +71,7 @@ class _Shortcut:
         return bool((found - expected).abs().max() <= ROUNDING * expected.abs().max())
 
     def remove(self) -> None:
-        """Leaves the network as it was."""
+        """Restores the original `forward` methods."""
         for module, own in self._replaced:
             del module.forward
             if own is not None:

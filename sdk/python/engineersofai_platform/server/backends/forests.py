@@ -1,8 +1,8 @@
-"""Asks the trees of a scikit-learn forest directly.
+"""Speeds up scikit-learn forests by calling their trees directly.
 
-A forest hands each of its trees to joblib, and each tree checks again that it is fitted. For the few rows of a request
-that takes twenty times as long as the trees do. The shortcut uses parts of scikit-learn that are not public, so it is
-taken only for a forest that has just given the same answers both ways.
+A forest dispatches each tree through joblib, and each tree checks again that it is fitted. For a few rows, that
+overhead is twenty times the actual work. The fast path uses private APIs, so it is enabled only if a probe gives the
+same predictions.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ AVERAGED_BY = {
     "RandomForestRegressor": "predict",
     "ExtraTreesRegressor": "predict",
 }
-# With more rows the trees are what takes time, and a forest may spread them over threads.
+# With more rows the overhead is negligible, and the forest's own threads may help.
 MAX_ROWS = 1024
 PROBE_ROWS = 32
 
 
 def optimize(model: Any) -> bool:
-    """Gives a forest the shortcut, also as the last step of a pipeline. False: the model stays as it is."""
+    """Installs the fast path on a forest or a pipeline's last step. Returns False if it does not apply."""
     kind = type(model)
     if kind.__module__ == "sklearn.pipeline" and hasattr(model, "steps"):
         return optimize(model.steps[-1][1])
@@ -39,7 +39,7 @@ def optimize(model: Any) -> bool:
         direct = _direct(model, original)
         if model.n_outputs_ != 1 or not _agree(model, original, direct):
             return False
-    except Exception:  # another release of scikit-learn may lack any of it
+    except Exception:  # the private APIs may differ in other scikit-learn versions
         return False
     setattr(model, method, direct)
     return True
@@ -53,7 +53,7 @@ def _direct(forest: Any, original: Callable[[Any], Any]) -> Callable[[Any], Any]
         rows = forest._validate_X_predict(inputs)
         if rows.shape[0] > MAX_ROWS:
             return original(inputs)
-        # Added in the order of the trees, as the forest does, so that the last digit is the same too.
+        # Sum in the same order as the forest, so that the result is bit-identical.
         total = trees[0].predict(rows)
         for tree in trees[1:]:
             total += tree.predict(rows)
@@ -64,15 +64,15 @@ def _direct(forest: Any, original: Callable[[Any], Any]) -> Callable[[Any], Any]
 
 
 def _agree(forest: Any, original: Callable[[Any], Any], direct: Callable[[Any], Any]) -> bool:
-    """Whether both answer alike to rows that are made of the first tree's thresholds, and so reach many leaves."""
+    """Compares both paths on rows drawn from the first tree's thresholds, which reach many leaves."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     thresholds = forest.estimators_[0].tree_.threshold
     choices = thresholds[numpy.isfinite(thresholds)]
     rows = numpy.random.default_rng(0).choice(choices, (PROBE_ROWS, forest.n_features_in_))
     with warnings.catch_warnings():
-        # The rows have no names of columns.
+        # scikit-learn warns that the rows have no feature names.
         warnings.simplefilter("ignore", UserWarning)
         expected, found = original(rows), direct(rows)
-    # A forest with several threads adds in any order.
+    # Allow for rounding: a multi-threaded forest sums in arbitrary order.
     return bool(expected.shape == found.shape and numpy.allclose(expected, found, rtol=1e-12, atol=0))

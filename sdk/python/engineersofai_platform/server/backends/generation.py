@@ -1,4 +1,4 @@
-"""Language models that write: text after a prompt, token by token, until an end, a limit or a stop word."""
+"""Text generation with causal language models, with continuous batching."""
 
 from __future__ import annotations
 
@@ -16,22 +16,21 @@ if TYPE_CHECKING:
 
     from .detokenizer import Generation
 
-# Tokens of an answer whose caller sets no limit.
+# Default limit on generated tokens.
 MAX_TOKENS = 1024
-# Texts that are written at once. Each step takes hardly longer for them than for one.
+# Maximum batch size. A decoding step takes little longer for a batch than for one text.
 MAX_BATCH_TEXTS = 32
-# By how much of their range a network's scores may differ between one text and several: bfloat16 has eight bits, and
-# a network that mistakes where a text begins is off by half of the range.
+# Tolerance between batched and unbatched logits, relative to their range. bfloat16 has eight bits of precision, while a
+# model that mishandles padding is off by half the range.
 ROUNDING = 0.02
 
-# Options by which the likeliest token is taken each time.
+# Options for greedy decoding.
 GREEDY = {"do_sample": False, "temperature": None, "top_p": None, "top_k": None}
 
-# Texts join by a new call of the model, which reads all texts again: that works with every kind of cache and every
-# release of Transformers. A call goes on this many times as long as its reading took, so a fifth of the time is lost
-# at most.
+# Adding a text restarts `generate`, which repeats the prefill but works with every cache type and Transformers version.
+# Each call first decodes for this multiple of its prefill time, so restarts waste at most a fifth of the time.
 DECODE_TO_PREFILL_RATIO = 4
-# Settings of a model that count from the beginning of a call. With one of them a call is never cut short.
+# Settings that count from the start of a `generate` call. If one is set, the call is never restarted.
 COUNTED_BY_CALL = (
     "min_new_tokens",
     "begin_suppress_tokens",
@@ -47,29 +46,29 @@ class TextGenerator:
     def __init__(self, model: Any, tokenizer: Any, config: Any) -> None:
         self._model = model
         self._tokenizer = tokenizer
-        # How the model chooses its words where a request does not say it.
+        # The default generation settings.
         self._config = config
-        # Whether several texts can be written at once; tried before it serves.
+        # Set by `probe_batching` during warm-up.
         self.can_batch = False
 
     def tokens_of(self, text: str) -> list[int]:
-        """The tokens of a prompt."""
+        """Tokenizes a prompt."""
         return list(self._tokenizer(text)["input_ids"])
 
     def tokens_of_chat(self, messages: list[dict[str, str]]) -> list[int]:
-        """The tokens of a conversation, up to where the model's answer begins."""
+        """Tokenizes a conversation with the chat template, including the generation prompt."""
         if not getattr(self._tokenizer, "chat_template", None):
             raise InvalidRequest(
                 "the model's tokenizer has no chat template; call /v1/completions with a prompt instead"
             )
         try:
             text = self._tokenizer.apply_chat_template(messages, tokenize=False, add_generation_prompt=True)
-        except Exception as error:  # a template raises what it likes about roles that it does not know
+        except Exception as error:  # a template may raise anything for an unknown role
             raise InvalidRequest(f"the model's chat template rejected these messages: {error}") from error
         return list(self._tokenizer(text, add_special_tokens=False)["input_ids"])
 
     def token_budget(self, prompt: list[int], wanted: Optional[int]) -> int:
-        """How many tokens may follow the prompt; refuses a prompt that fills the model's context."""
+        """Returns how many tokens can be generated. Rejects a prompt that fills the context."""
         context = self._context()
         left = context - len(prompt) if context is not None else MAX_TOKENS if wanted is None else wanted
         if not prompt or left <= 0:
@@ -78,7 +77,7 @@ class TextGenerator:
         return int(min(left, MAX_TOKENS if wanted is None else wanted))
 
     def can_join(self, texts: list[Generation], more: list[Generation]) -> bool:
-        """Whether the model writes all of these at once: they need no more memory than its longest text alone."""
+        """Whether these texts can share a batch without needing more memory than one full context."""
         if not self.can_batch:
             return False
         every = [*texts, *more]
@@ -88,7 +87,7 @@ class TextGenerator:
         return len(every) <= MAX_BATCH_TEXTS and len(every) * longest <= (self._context() or MAX_TOKENS)
 
     def max_batch_size(self, rows: list[Any]) -> int:
-        """How many prompts and conversations such as these the model answers at once, at its usual length."""
+        """Returns the batch size for prompts like these, at the default output length."""
         if not self.can_batch or self._counts_all_tokens():
             return 1
         requested = [self.tokens_of(row) if isinstance(row, str) else self.tokens_of_chat(row) for row in rows]
@@ -97,20 +96,19 @@ class TextGenerator:
         return max(1, min(MAX_BATCH_TEXTS, fits))
 
     def _counts_all_tokens(self) -> bool:
-        """Whether the choice of a word depends on all tokens before it, also on those that fill up a shorter prompt."""
+        """Whether a generation setting counts padding tokens, so that padding would change the output."""
         penalty, minimum = (getattr(self._config, name, None) for name in ("repetition_penalty", "min_length"))
         return penalty not in (None, 1.0) or bool(minimum)
 
     def probe_batching(self) -> None:
-        """Finds out whether the model writes the same beside other texts. Shorter ones are filled up on their left,
-        and some networks count those places, too."""
+        """Tests whether batching preserves the logits. Some models count left padding in their positions."""
         prompts = [self.tokens_of(text) for text in ("a", "a good day to go out, and", "who is it")]
         if not all(prompts) or len({len(prompt) for prompt in prompts}) < 2:
             return
         try:
             together = self._scores(prompts)
             alone = [self._scores([prompt])[0] for prompt in prompts]
-        except Exception:  # an older release tells no scores, and some networks take one text at a time
+        except Exception:  # older versions return no logits, and some models cannot batch
             return
         self.can_batch = all(
             float((item - other).abs().max()) <= ROUNDING * float(item.max() - item.min())
@@ -118,7 +116,7 @@ class TextGenerator:
         )
 
     def _scores(self, prompts: list[list[int]]) -> Any:
-        """How likely each token is to follow, before anything is chosen."""
+        """Returns the next-token logits of each prompt."""
         output = self._generate(prompts, 1, {**GREEDY, "output_logits": True, "return_dict_in_generate": True})
         return output.logits[0].float()
 
@@ -129,9 +127,9 @@ class TextGenerator:
         more: Callable[[list[Generation]], list[Generation]],
         stepped: Callable[[], None],
     ) -> None:
-        """Completes these texts, with as many at once as may be.
+        """Generates the texts in batches that are as large as possible.
 
-        Between two tokens `stepped` is called, and `more` may be asked for texts that can join those under way.
+        Calls `stepped` after each token, and may call `more` for new texts to add to the batch.
         """
         options = dict(options)
         seed = options.pop("seed", None)
@@ -139,7 +137,7 @@ class TextGenerator:
             import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
             torch.manual_seed(seed)
-        # When texts join depends on the clock, and a seed promises the same text each time.
+        # Joining depends on timing, so it would make seeded output irreproducible.
         is_open = seed is None and not any(getattr(self._config, name, None) for name in COUNTED_BY_CALL)
         waiting = deque(_incomplete(texts))
         batch: list[Generation] = []
@@ -191,16 +189,16 @@ class TextGenerator:
             )
 
     def _context(self) -> Optional[int]:
-        """How many tokens the model looks at."""
+        """Returns the model's context length in tokens."""
         config = self._model.config
         if hasattr(config, "get_text_config"):
-            # Of a model for pictures and text, the part that writes.
+            # A multimodal model has a separate config for its text decoder.
             config = config.get_text_config()
         found = getattr(config, "max_position_embeddings", None) or getattr(config, "n_positions", None)
         return found if isinstance(found, int) else None
 
     def _ends(self) -> set[Any]:
-        """Tokens by which the model ends its text."""
+        """Returns the end-of-sequence token ids."""
         found = getattr(self._config, "eos_token_id", None)
         return set(found) if isinstance(found, list) else {found}
 
@@ -210,7 +208,7 @@ def _incomplete(texts: list[Generation]) -> list[Generation]:
 
 
 class _Call:
-    """One call of the model: gives each text its own tokens, and cuts the call short when another text can join."""
+    """The streamer of one `generate` call. Routes tokens to their texts, and stops when a new text can join."""
 
     def __init__(
         self, detokenizers: list[Detokenizer], stepped: Callable[[], None], another_joins: Callable[[], bool]
@@ -238,7 +236,7 @@ class _Call:
         self._is_cut = now >= self._open_from and self._another_joins()
 
     def is_done(self) -> list[bool]:
-        """For each text, whether this call writes no more of it."""
+        """Returns the stopping criterion for each text."""
         return [self._is_cut or detokenizer.is_done() for detokenizer in self._detokenizers]
 
     def end(self) -> None:

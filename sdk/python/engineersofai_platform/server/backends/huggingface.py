@@ -1,5 +1,4 @@
-"""Models of Transformers and of the libraries around it, from their folders to what answers text, pictures or
-sound."""
+"""Loads Hugging Face models for text, images and audio."""
 
 from __future__ import annotations
 
@@ -21,19 +20,19 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# Texts that go through a network at once, and characters of them when all are as long as the longest: more would take
-# memory that the model was not tried with. Networks look at no more than the first few hundred words.
+# Batch limits, in texts and in padded characters. Larger batches would need more memory than validation measured. A
+# text counts for at most `MAX_TEXT_CHARACTERS`, because models read only a few hundred words.
 MAX_BATCH_SIZE, MAX_BATCH_CHARACTERS, MAX_TEXT_CHARACTERS = 64, 16_384, 2_048
 AUDIO_TASKS = {"automatic-speech-recognition", "audio-classification", "zero-shot-audio-classification"}
 CLASSIFYING_TASKS = {"text-classification", "sentiment-analysis"}
-# Tasks whose rows may go through the network at once, if that is found to answer alike.
+# Tasks that are batched if a probe shows that batching does not change their results.
 BATCHABLE_TASKS = {
     *CLASSIFYING_TASKS,
     *("token-classification", "ner", "fill-mask"),
     *("image-classification", "image-feature-extraction"),
 }
 CHAT = 'a conversation such as [{"role": "user", "content": "..."}]'
-# Tasks whose rows are records: each is given to the pipeline by the names of its fields.
+# Tasks whose rows are passed to the pipeline as keyword arguments, with a sample row for each.
 RECORDS = {
     "question-answering": {"question": "who is it", "context": "it is a good day"},
     "table-question-answering": None,
@@ -44,12 +43,12 @@ RECORDS = {
 
 
 def load(manifest: dict[str, Any], path: str) -> Predictor:
-    """Whatever `save_pretrained` has written there."""
+    """Loads a folder written by `save_pretrained`."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     device = "cuda" if torch.cuda.is_available() else "cpu"
     name = str(manifest.get("class"))
-    # Its folder looks like one of Transformers, and another network is what it begins with.
+    # Check this first: the folder also looks like a Transformers model, but that is only its first module.
     if name.startswith("sentence_transformers.") or os.path.exists(os.path.join(path, "modules.json")):
         return _sentence_transformers(name, path, device)
     if os.path.exists(os.path.join(path, "model_index.json")):
@@ -72,7 +71,7 @@ def load(manifest: dict[str, Any], path: str) -> Predictor:
     tokenizer = _load_preprocessor(transformers.AutoTokenizer, path, "tokenizer_config.json")
     task = task or manifest.get("task")
     is_audio = task in AUDIO_TASKS
-    # A processor of several parts keeps them in a file of its own.
+    # Composite processors use processor_config.json.
     files = "preprocessor_config.json", "processor_config.json"
     kind = transformers.AutoFeatureExtractor if is_audio else transformers.AutoImageProcessor
     preprocessor = _load_preprocessor(kind, path, *files)
@@ -94,7 +93,7 @@ def load(manifest: dict[str, Any], path: str) -> Predictor:
 
 
 def _has_task(task: str, transformers: Any) -> bool:
-    """Whether this release has a pipeline for it."""
+    """Whether the installed Transformers version has a pipeline for the task."""
     try:
         transformers.pipelines.check_task(task)
     except KeyError:
@@ -103,13 +102,13 @@ def _has_task(task: str, transformers: Any) -> bool:
 
 
 def _record_candidates(task: str) -> list[introspection.InputCandidate]:
-    """What a task of `RECORDS` is tried with, where anything is known."""
+    """Returns the candidate input for a task in `RECORDS`, if it has a sample row."""
     record = RECORDS[task]
     return [(describe([record]), [record])] if record else []
 
 
 def _precision(path: str, device: str) -> dict[str, Any]:
-    """Weights keep the type that they were saved in. Processors do not compute half precision of the old kind."""
+    """Returns the options that preserve the saved dtype, except float16 on a CPU, which does not support it."""
     import json
 
     with open(os.path.join(path, "config.json"), encoding="utf-8") as file:
@@ -123,12 +122,12 @@ def _precision(path: str, device: str) -> dict[str, Any]:
 
 
 def _load_preprocessor(kind: Any, path: str, *names: str) -> Any:
-    """A tokenizer or the like, where one was saved."""
+    """Loads a tokenizer or processor, if one was saved."""
     return kind.from_pretrained(path) if any(os.path.exists(os.path.join(path, name)) for name in names) else None
 
 
 def _class_named(name: str, package: Any) -> Any:
-    """The class of a model, from where it was defined or from the package, which may have moved it."""
+    """Resolves a model class by its full name, or from `package` if it has moved."""
     module_name, _, kind = name.rpartition(".")
     try:
         return getattr(importlib.import_module(module_name), kind)
@@ -189,18 +188,17 @@ def _diffusers(path: str, device: str) -> Predictor:
 
 
 def _batch_size(rows: list[Any], limit: int) -> int:
-    """How many of these go through a network at once."""
+    """Chooses the batch size for these rows."""
     longest = max(len(row) if isinstance(row, str) else 1 for row in rows)
     return max(1, min(limit, len(rows), MAX_BATCH_CHARACTERS // min(max(longest, 1), MAX_TEXT_CHARACTERS)))
 
 
 def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> Predictor:
-    """A pipeline answers what is written or drawn; numbers go to the network itself, where there is one by itself."""
+    """Wraps a Transformers pipeline. Numeric inputs bypass it and go to `network`, if one is given."""
     is_image = "image" in task or task in ("object-detection", "depth-estimation", "mask-generation")
     generates = task == "text-generation"
     takes_chats = generates and bool(getattr(pipeline.tokenizer, "chat_template", None))
     is_audio = task in AUDIO_TASKS
-    # Rows that go through the network at once.
     max_batch_size = 1
     classifies_on_cpu = task in CLASSIFYING_TASKS and pipeline.device.type == "cpu"
     skips_padding = classifies_on_cpu and encoders.optimize(pipeline.model, pipeline.tokenizer)
@@ -208,7 +206,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
     def decode_row(row: Any) -> Any:
         if takes_chats and not isinstance(row, str) and not _is_chat(row):
             raise InvalidRequest(f"a row is {kind_of(row)}; it must be text or {CHAT}")
-        # Pipelines take text for an address or a file here, and would fetch it.
+        # Decode media here. A pipeline would treat a string as a URL or path, and fetch it.
         if isinstance(row, dict):
             return {name: media.image(value) if name in ("image", "images") else value for name, value in row.items()}
         return media.image(row) if is_image else media.audio(row) if is_audio else row
@@ -226,7 +224,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
             predictions = by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts)), skips_padding)
             return media.encode_images(predictions)
         predictions = pipeline(rows, batch_size=size) if size > 1 else pipeline(rows)
-        # Some answer a list of one as if it were none.
+        # Some pipelines unwrap the result for a single input.
         return media.encode_images(
             predictions if isinstance(predictions, list) and len(predictions) == len(rows) else [predictions]
         )
@@ -235,7 +233,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
     if task in RECORDS:
         candidates = _record_candidates(task)
     elif task == "zero-shot-classification":
-        # Its classes may come with each text.
+        # Requests may supply their own candidate labels.
         record = {"sequences": "a good day", "candidate_labels": ["good", "bad"]}
         candidates.append((describe([record]), [record]))
     elif task == "fill-mask":
@@ -249,7 +247,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
     language = None
     if generates:
         language = TextGenerator(pipeline.model, pipeline.tokenizer, _generation(pipeline))
-        # An answer follows its prompt, so that a shorter one is filled up on its left.
+        # Generation continues from the end of the prompt, so pad on the left.
         pipeline.tokenizer.padding_side = "left"
         if pipeline.tokenizer.pad_token is None:
             pipeline.tokenizer.pad_token = pipeline.tokenizer.eos_token
@@ -262,7 +260,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
     return Predictor(
         predict,
         candidates=candidates,
-        # Of those that write, each answer is as long as it happens to be.
+        # Generation is not probed this way, because the length of its output varies.
         is_batch_invariant=None if task in BATCHABLE_TASKS and (is_image or can_pad) else False,
         set_batch_size=set_batch_size,
         language=language,
@@ -276,10 +274,10 @@ def _is_chat(row: Any) -> bool:
 
 
 def _generation(pipeline: Any) -> Any:
-    """How a pipeline has its model choose words."""
+    """Returns the pipeline's effective generation config."""
     config = copy.deepcopy(getattr(pipeline, "generation_config", None) or pipeline.model.generation_config)
     if hasattr(pipeline, "_prepare_generate_kwargs"):
-        # From the fifth release on, it keeps its options apart.
+        # Transformers 5 and later store the pipeline's options separately.
         config.update(**pipeline._prepare_generate_kwargs({}))
     else:
         # Transformers 4 keeps options such as max_new_tokens here. `update` ignores the other keys.
@@ -288,7 +286,7 @@ def _generation(pipeline: Any) -> Any:
 
 
 def _network(model: Any, tokenizer: Any, images: Any, device: str) -> Predictor:
-    """A network by itself, with what prepares its texts or pictures where it has that."""
+    """Wraps a model without a pipeline, using its tokenizer or image processor if it has one."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     generates = getattr(model.config, "is_encoder_decoder", False) and type(model).__name__.endswith(
@@ -319,13 +317,13 @@ def _network(model: Any, tokenizer: Any, images: Any, device: str) -> Predictor:
         if tokenizer is None:
             raise InvalidRequest("the model was registered without a tokenizer: send token ids instead of text")
         texts = list(inputs)
-        # Without a token for padding, texts of different lengths cannot go through at once.
+        # Without a padding token, texts of different lengths cannot be batched.
         size = _batch_size(texts, MAX_BATCH_SIZE) if tokenizer.pad_token is not None else 1
 
         def result_for(part: list[str]) -> Any:
             return states(tokenizer(part, padding=size > 1, truncation=True, return_tensors="pt"))
 
-        # Other networks answer for each token, so that their answers are as long as the longest text beside them.
+        # Bucket by length only for classifiers. Per-token outputs depend on the longest text in the batch.
         if classifies_on_cpu:
             return by_length(texts, size, result_for, skips_padding)
         predictions = [result_for(texts[position : position + size]) for position in range(0, len(texts), size)]
@@ -350,7 +348,7 @@ def _network(model: Any, tokenizer: Any, images: Any, device: str) -> Predictor:
 
 
 def classified(logits: Any, config: Any) -> Any:
-    """What a network for classes or numbers says, by what it was trained for."""
+    """Converts logits to labels with scores, or to regression values, according to the problem type."""
     labels = getattr(config, "id2label", None) or {}
     problem = getattr(config, "problem_type", None) or ("regression" if logits.shape[1] == 1 else None)
     if problem == "regression":
@@ -365,7 +363,7 @@ def classified(logits: Any, config: Any) -> Any:
 
 
 def restore(pipeline: Any, options: dict[str, Any]) -> None:
-    """Gives a pipeline the options that it was made with, as `_huggingface.options_of` has kept them."""
+    """Restores the pipeline options that `options_of` saved at registration."""
     for part in ("preprocess", "forward", "postprocess"):
         for name, value in (options.get(part) or {}).items():
             if isinstance(value, dict) and set(value) == {"enumeration", "member"}:
@@ -379,5 +377,5 @@ def restore(pipeline: Any, options: dict[str, Any]) -> None:
     elif getattr(pipeline, "generation_config", None) is not None:
         pipeline.generation_config.update(**generation)
     if "stop_strings" in pipeline._forward_params:
-        # It looks for them in what it has written.
+        # Matching stop strings needs the tokenizer.
         pipeline._forward_params["tokenizer"] = pipeline.tokenizer

@@ -1,4 +1,4 @@
-"""One loader for each format in which models are saved: from its files to what answers."""
+"""One loader per model format. Each returns a `Predictor`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def _numbers(value: Any) -> Any:
-    """A NumPy array of what is not one yet."""
+    """Converts anything but a DataFrame to a NumPy array."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     return value if hasattr(value, "columns") else numpy.asarray(value)
@@ -38,7 +38,7 @@ def _joblib(manifest: dict[str, Any], path: str) -> Predictor:
 def _pickle(manifest: dict[str, Any], path: str) -> Predictor:
     import pickle
 
-    # Written by cloudpickle, it is read by pickle with cloudpickle installed.
+    # pickle can also read cloudpickle's files, if cloudpickle is installed.
     with open(path, "rb") as file:
         return of_object(pickle.load(file))
 
@@ -48,14 +48,14 @@ def _xgboost(manifest: dict[str, Any], path: str) -> Predictor:
 
     name = manifest.get("loads_as") or str(manifest.get("class")).rpartition(".")[2]
     kind: Any = getattr(xgboost, name, None) or _saved_by(path, xgboost)
-    # The file does not say which number stands for none.
+    # The model file does not store the marker for missing values.
     model = kind() if manifest.get("missing") is None else kind(missing=manifest["missing"])
     model.load_model(path)
 
     def predict(inputs: Any) -> Any:
         if kind is not xgboost.Booster:
             return model.predict(_numbers(inputs))
-        # Only a table says which of its columns are categories.
+        # Categorical features need a DataFrame.
         is_table = hasattr(inputs, "columns")
         return model.predict(xgboost.DMatrix(_numbers(inputs), enable_categorical=is_table), validate_features=is_table)
 
@@ -65,7 +65,7 @@ def _xgboost(manifest: dict[str, Any], path: str) -> Predictor:
     return Predictor(
         predict,
         model,
-        # Its linear booster adds up products.
+        # The linear booster's rounding depends on the batch size.
         is_batch_invariant="gblinear" not in str(getattr(model, "booster", "")),
         probabilities=probabilities if hasattr(model, "predict_proba") else None,
         validates_input=True,
@@ -73,7 +73,7 @@ def _xgboost(manifest: dict[str, Any], path: str) -> Predictor:
 
 
 def _saved_by(path: str, xgboost: Any) -> Any:
-    """The class whose `save_model` has written a file: one of a classifier answers with classes."""
+    """Detects the class that saved the file, so that a classifier returns labels instead of scores."""
     booster = xgboost.Booster(model_file=path)
     kinds = {"classifier": xgboost.XGBClassifier, "regressor": xgboost.XGBRegressor, "ranker": xgboost.XGBRanker}
     try:
@@ -87,7 +87,7 @@ def _lightgbm(manifest: dict[str, Any], path: str) -> Predictor:
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     booster = lightgbm.Booster(model_file=path)
-    # An objective of somebody's own gives scores, of which nobody but its author knows the classes.
+    # A custom objective returns raw scores, which cannot be mapped to classes.
     has_objective = any(line.startswith("objective=") for line in booster.model_to_string(num_iteration=1).splitlines())
     classes = manifest.get("classes") if has_objective else None
 
@@ -96,7 +96,7 @@ def _lightgbm(manifest: dict[str, Any], path: str) -> Predictor:
 
     def predict(inputs: Any) -> Any:
         found = scores(inputs)
-        # A classifier of two has one score, that of the second.
+        # A binary classifier returns only the score of the second class.
         chosen = (found > 0.5).astype(int) if found.ndim == 1 else found.argmax(axis=1)
         return [classes[item] for item in chosen]  # type: ignore[index]
 
@@ -117,7 +117,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Predictor:
     if manifest.get("format") == "pt2" or path.endswith(".pt2"):
         program = torch.export.load(path)
         model = program.module()
-        # It was exported by an example, and keeps it.
+        # An exported program includes its example inputs.
         candidates = _of_tensors(*(program.example_inputs or ((), {})))
     elif manifest.get("format") == "torchscript":
         model = torch.jit.load(path, map_location=device)
@@ -129,7 +129,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Predictor:
                     "register a module that can be pickled, or one made by torch.jit.script"
                 )
             path = os.path.join(os.path.dirname(path), manifest["module"])
-        # It reads TorchScript too.
+        # `torch.load` also reads TorchScript.
         model = torch.load(path, map_location=device, weights_only=False)
     if not isinstance(model, torch.nn.Module):
         raise PlatformError(
@@ -137,7 +137,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Predictor:
             "torch.save(model, path), or torch.jit.script(model).save(path)"
         )
     if not type(model).__module__.startswith("torch.fx"):
-        # What was exported was exported as it answers.
+        # An exported graph needs no `eval`: its mode was fixed at export.
         model.eval()
     parameter = next(model.parameters(), None)
     if parameter is not None:
@@ -159,7 +159,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Predictor:
 
 
 def _of_tensors(positional: Any, named: dict[str, Any]) -> Any:
-    """The tensors that a program was exported with, as a signature and rows; nothing where they cannot be rows."""
+    """Converts an exported program's example to candidate inputs, if it is a single tensor."""
     if len(positional) == 1 and not named and hasattr(positional[0], "tolist"):
         return [(describe(positional[0]), positional[0].tolist())]
     return []
@@ -169,10 +169,10 @@ def _keras(manifest: dict[str, Any], path: str) -> Predictor:
     os.environ.setdefault("KERAS_BACKEND", str(manifest.get("backend") or "tensorflow"))
     import keras  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    # Losses and metrics of somebody's own are for training. Layers of one are found in the model's sources.
+    # Custom losses and metrics are needed only for training. Custom layers come from the bundled sources.
     options: dict[str, Any] = {"compile": False}
     if not path.endswith(".h5") and int(str(keras.__version__).partition(".")[0]) >= 3:
-        # This process is the sandbox in which a model may run code, and a layer may be a lambda.
+        # Allow Lambda layers. This process is the sandbox in which a model may run code.
         options["safe_mode"] = False
     model = keras.models.load_model(path, custom_objects=_own(manifest), **options)
 
@@ -185,7 +185,7 @@ def _keras(manifest: dict[str, Any], path: str) -> Predictor:
 
 
 def _own(manifest: dict[str, Any]) -> dict[str, Any]:
-    """Classes and functions of the code that came with a model, by the names that its layers have for them."""
+    """Returns the classes and functions of the bundled sources, for Keras' `custom_objects`."""
     found = {}
     for source in manifest.get("sources") or []:
         module = importlib.import_module(source["module"])
@@ -201,7 +201,7 @@ def _saved_model(manifest: dict[str, Any], path: str) -> Predictor:
     model = tensorflow.saved_model.load(path)
     if callable(model):
         return Predictor(lambda inputs: model(tensorflow.convert_to_tensor(_numbers(inputs))), is_batch_invariant=None)
-    # What was exported for serving has signatures instead, each a function of named tensors.
+    # A model exported for serving is not callable. Its signatures take named tensors.
     signature = model.signatures["serving_default"]
     wanted = signature.structured_input_signature[1]
 
@@ -241,7 +241,7 @@ def _onnx(manifest: dict[str, Any], path: str) -> Predictor:
     def run(inputs: Any) -> list[Any]:
         given = inputs if isinstance(inputs, dict) else {wanted[0].name: inputs}
         if hasattr(inputs, "columns") and len(wanted) > 1:
-            # Each column by itself, as a table of one.
+            # Pass each column as a separate input of shape (n, 1).
             given = {item.name: inputs[[item.name]] for item in wanted}
         fed = {
             item.name: numpy.asarray(given[item.name], dtype=types.get(item.type, item.type[7:-1])) for item in wanted
@@ -250,7 +250,7 @@ def _onnx(manifest: dict[str, Any], path: str) -> Predictor:
 
     def probabilities(inputs: Any) -> Any:
         scores = run(inputs)[1]
-        # Converters of scikit-learn's models write a table of class and share for each row.
+        # Converted scikit-learn models return a {class: probability} dictionary per row.
         return [list(row.values()) for row in scores] if isinstance(scores, list) else scores
 
     outputs = [item.name for item in session.get_outputs()]

@@ -1,4 +1,4 @@
-"""Models that MLflow has saved, loaded by MLflow, whatever their framework is."""
+"""Loads models in MLflow's format, for any framework."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def load(manifest: dict[str, Any], path: str) -> Predictor:
-    """A model of any flavor, by the function that all of them have."""
+    """Loads a model through the generic pyfunc flavor."""
     import mlflow.pyfunc  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     model = mlflow.pyfunc.load_model(path)
@@ -31,10 +31,10 @@ def _classes(model: Any) -> Any:
 
 
 def _candidates(metadata: Any, path: str) -> Optional[list[InputCandidate]]:
-    """The example that it was logged with, or a row of its signature."""
+    """Returns the logged input example, or else a synthetic row for the signature."""
     example = metadata.load_input_example(path)
     if isinstance(example, tuple):
-        # With parameters, which requests do not carry.
+        # The tuple is (inputs, params), and requests do not support params.
         example = example[0]
     if example is None:
         example = _row_of(metadata.get_input_schema())
@@ -42,7 +42,7 @@ def _candidates(metadata: Any, path: str) -> Optional[list[InputCandidate]]:
 
 
 def _row_of(schema: Any) -> Any:
-    """One row of zeros and empty texts; None where a signature says too little."""
+    """Builds a synthetic row from an MLflow schema. Returns None if the schema is not specific enough."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
     import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
 

@@ -1,4 +1,4 @@
-"""Questions about a text, answered by a part of it: as Transformers' pipeline did until its fifth release."""
+"""Extractive question answering. Replaces the pipeline that Transformers 5 removed."""
 
 from __future__ import annotations
 
@@ -7,13 +7,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-# As the pipeline has them: tokens of question and text that are read at once, by how many such parts overlap, tokens
-# of an answer, and the candidates that are looked at.
+# That pipeline's defaults: window size, window overlap and answer length in tokens, and the number of candidate spans.
 MAX_TOKENS, OVERLAP, MAX_ANSWER_TOKENS, CANDIDATES = 384, 128, 15, 12
 
 
 def make_answerer(model: Any, tokenizer: Any) -> Callable[..., dict[str, Any]]:
-    """What answers one question about one text."""
+    """Returns a function that answers a question from a context."""
 
     def result_for(question: str, context: str) -> dict[str, Any]:
         import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
@@ -35,7 +34,7 @@ def make_answerer(model: Any, tokenizer: Any) -> Callable[..., dict[str, Any]]:
             }
             with torch.inference_mode():
                 output = model(**requested)
-            # An answer lies in the text. Some models point to their first token where there is none.
+            # Answers must be in the context. Some models point to the CLS token if there is no answer.
             is_first = requested["input_ids"][0].cpu() == tokenizer.cls_token_id
             is_open = torch.tensor([item == side for item in parts.sequence_ids(at)]) | is_first
             begins, ends = (
@@ -58,9 +57,9 @@ def make_answerer(model: Any, tokenizer: Any) -> Callable[..., dict[str, Any]]:
 
 
 def _character_span(encoding: Any, begin: int, end: int, side: int) -> tuple[int, int]:
-    """Where tokens lie in the text, whole words where the tokenizer knows them."""
+    """Converts a token span to character offsets, extended to word boundaries if possible."""
     try:
         words = [encoding.word_to_chars(encoding.token_to_word(at), sequence_index=side) for at in (begin, end)]
         return words[0][0], words[1][1]
-    except Exception:  # whatever a tokenizer without words raises
+    except Exception:  # the tokenizer has no word boundaries
         return encoding.offsets[begin][0], encoding.offsets[end][1]

@@ -24,7 +24,7 @@ class TokenLimit:
         return len(self._tokenizer(self._prompt + text, *pair, truncation=False, verbose=False)["input_ids"])
 
     def used(self, texts: list[str]) -> int:
-        """The tokens of these texts that the model reads."""
+        """Counts the tokens of these texts after truncation."""
         return sum(min(self._count(text), self.max_tokens) for text in texts)
 
     def excess(self, rows: Any) -> Optional[str]:

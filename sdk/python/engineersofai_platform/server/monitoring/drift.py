@@ -1,6 +1,6 @@
-"""How far the values of a column have moved from those that a model was trained on.
+"""Statistics that measure how far a column has drifted from the training data.
 
-Pure functions, of the standard library alone: a few thousand values each minute are no work for more.
+They use only the standard library, which is fast enough for a few thousand values per minute.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import Any
 
-# N. Siddiqi, Credit Risk Scorecards (2006): below 0.1 no change to speak of, above 0.25 a shift.
+# PSI below 0.1 is negligible, and above 0.25 is a significant shift: N. Siddiqi, Credit Risk Scorecards (2006).
 PSI_WARNING = 0.1
 PSI_DRIFT = 0.25
-# Tests of significance find any difference in many rows, however small: from here on its size is told.
+# With more rows, significance tests flag even trivial differences, so a distance is reported instead.
 MAX_TESTED_ROWS = 1000
 
 
 def population_stability_index(expected: Sequence[float], actual: Sequence[float]) -> float:
-    """Sum over the bins of (a - e) ln(a / e), where a and e are their shares of all that was counted.
+    """Returns the sum of (a - e) ln(a / e) over all bins, where a and e are the bin's proportions.
 
-    N. Siddiqi, Credit Risk Scorecards (2006), chapter 6. An empty bin counts as half a row, which says
-    that it is rare and not that it is impossible; one that is empty in both says nothing.
+    N. Siddiqi, Credit Risk Scorecards (2006), chapter 6. An empty bin is smoothed to half a row. Bins that are empty on
+    both sides are skipped.
     """
     expected_total, actual_total = sum(expected), sum(actual)
     index = 0.0
@@ -40,10 +40,10 @@ def population_stability_index(expected: Sequence[float], actual: Sequence[float
 
 
 def kolmogorov_smirnov(first: Sequence[float], second: Sequence[float]) -> tuple[float, float]:
-    """The largest distance between two distributions, and how likely one as large is by chance alone.
+    """Returns the Kolmogorov-Smirnov statistic and p-value of two sorted samples.
 
-    Both sorted. The likelihood is Kolmogorov's limit with M. A. Stephens' correction for few values
-    (Journal of the Royal Statistical Society B 32, 1970). Where values repeat it is too large.
+    The p-value is asymptotic, with M. A. Stephens' small-sample correction (Journal of the Royal Statistical Society B
+    32, 1970). It is conservative if there are ties.
     """
     distance = max(abs(before - now) for _, _, before, now in _steps(first, second))
     size = math.sqrt(len(first) * len(second) / (len(first) + len(second)))
@@ -56,9 +56,9 @@ def kolmogorov_smirnov(first: Sequence[float], second: Sequence[float]) -> tuple
 
 
 def chi_squared(first: Sequence[float], second: Sequence[float]) -> tuple[float, float]:
-    """K. Pearson's statistic for two rows of counts, and how likely one as large is by chance alone.
+    """Returns the chi-squared statistic and p-value of two histograms.
 
-    Philosophical Magazine 50 (1900); a bin that is empty in both says nothing.
+    K. Pearson, Philosophical Magazine 50 (1900). Bins that are empty on both sides are skipped.
     """
     totals = sum(first), sum(second)
     columns = [counts for counts in zip(first, second) if sum(counts) > 0]
@@ -84,8 +84,7 @@ def _chi_squared_p_value(statistic: float, freedom: int) -> float:
 
 
 def wasserstein(first: Sequence[float], second: Sequence[float]) -> float:
-    """How far values have to go, on average, to turn one distribution into the other, in standard
-    deviations of the first. Both sorted.
+    """Returns the Wasserstein distance of two sorted samples, in standard deviations of the first.
 
     L. N. Vaserstein (1969); on a line it is the area between the two distribution functions.
     """
@@ -96,7 +95,7 @@ def wasserstein(first: Sequence[float], second: Sequence[float]) -> float:
 
 
 def jensen_shannon(first: Sequence[float], second: Sequence[float]) -> float:
-    """Distance of two rows of counts, from 0 (the same shares) to 1 (nothing in common).
+    """Returns the Jensen-Shannon distance of two histograms, from 0 (identical) to 1 (disjoint).
 
     The root of the divergence to base 2: J. Lin, IEEE Transactions on Information Theory 37 (1991); D. M.
     Endres, J. E. Schindelin, the same 49 (2003).
@@ -110,8 +109,7 @@ def jensen_shannon(first: Sequence[float], second: Sequence[float]) -> float:
 
 
 def _steps(first: Sequence[float], second: Sequence[float]) -> list[tuple[float, float, float, float]]:
-    """Between each two neighbouring values of either: from where, to where, and the part of each that is
-    not above it."""
+    """Returns (start, end, first CDF, second CDF) for each interval between adjacent sample values."""
     ends = sorted({*first, *second})
     return [
         (low, high, bisect_right(first, low) / len(first), bisect_right(second, low) / len(second))
@@ -120,7 +118,7 @@ def _steps(first: Sequence[float], second: Sequence[float]) -> list[tuple[float,
 
 
 class Comparison:
-    """What became of one column: its stability index, the test that fits so many rows, and in words."""
+    """The drift of one column: its PSI, the name and score of a statistical test, and a description."""
 
     def __init__(self, index: float, test: str, score: float, description: str) -> None:
         self.index = index
@@ -130,13 +128,13 @@ class Comparison:
 
 
 def compare(described: dict[str, Any], values: list[Any]) -> Comparison:
-    """Values of a column against its part of a reference."""
+    """Compares a column's values with its reference distribution."""
     actual = drift_reference.counted(described, values)
     expected = [share * described["count"] for share in described["shares"]]
     index = population_stability_index(expected, actual)
     description = _describe_change(described, actual)
     if "tail" in described:
-        # A second index, because one index over twice as many bins would be twice as high by chance.
+        # Compute a separate PSI for rare categories, because one PSI over twice as many bins has twice the noise.
         before, now = described["tail"]["counts"], drift_reference.tail_counts(described, values)
         tail_index = population_stability_index(before, now)
         if tail_index > index:
@@ -170,7 +168,7 @@ def _describe_tail(described: dict[str, Any], counts: list[int], values: list[An
 
 
 def _describe_change(described: dict[str, Any], counts: list[int]) -> str:
-    """The bin that has grown most."""
+    """Describes the bin whose share has grown most."""
     changes = [
         (count / sum(counts) - share, name, share, count / sum(counts))
         for name, share, count in zip(drift_reference.bins(described), described["shares"], counts)

@@ -37,7 +37,7 @@ class MonitoredColumn:
         self._column = column
 
     def values(self, rows: list[Any]) -> list[Any]:
-        """This column of the rows, as the reference would have it."""
+        """Extracts this column from the rows, in the reference's notation."""
         values = self._parsed([self._cell(row) for row in rows])
         if self.reference["kind"] == "number":
             return _without_rounding([_number(value) for value in values], self.reference)
@@ -68,7 +68,7 @@ class MonitoredColumn:
 
 
 def input_columns(references: list[dict[str, Any]], input_schema: Inputs) -> list[MonitoredColumn]:
-    """The watched inputs. The reference may have more columns than the signature, another order, or no names."""
+    """The monitored inputs. The reference may have more columns than the signature, another order, or no names."""
     record = input_schema.described.get("items") or input_schema.described
     columns = input_schema.columns or [Column({"name": name, "dtype": "object"}) for name in record.get("fields", ())]
     if input_schema.kind == "tensor":
@@ -94,7 +94,7 @@ def input_columns(references: list[dict[str, Any]], input_schema: Inputs) -> lis
 
 
 def output_columns(references: list[dict[str, Any]], input_names: set[str]) -> list[MonitoredColumn]:
-    """The watched outputs, with titles that no input has."""
+    """Returns the monitored outputs, with titles that differ from all input names."""
     titles = [f"answer {item['name']}".strip() for item in references]
     return [
         MonitoredColumn(reference, f"{title} of the model" if title in input_names else title, index)
@@ -104,7 +104,7 @@ def output_columns(references: list[dict[str, Any]], input_names: set[str]) -> l
 
 
 def _spelling(value: Any) -> Optional[str]:
-    """One text for `1`, `1.0` and true."""
+    """Normalizes `1`, `1.0` and true to the same string."""
     text = category_of(value)
     return text and {"True": "1", "False": "0"}.get(text, text.removesuffix(".0"))
 

@@ -1,7 +1,7 @@
-"""Watches whether what a model is asked, and what it answers, is still like what it was trained on.
+"""Monitors a model's inputs and predictions for drift from its training data.
 
-A request only leaves some of its rows here. Once a minute a thread of its own counts them, column by
-column, and tells: the run of this replica, Prometheus, and whoever reads its log.
+Requests only add rows to a sample. Once a minute, a background thread compares each column with the reference, and
+reports to the replica's run, to Prometheus and to the log.
 """
 
 from __future__ import annotations
@@ -30,28 +30,28 @@ if TYPE_CHECKING:
     from ..._runs import Run
     from ..schema.inputs import Inputs
 
-# Fewer would look different by chance alone; they wait for the next minute's.
+# Smaller samples are too noisy, and carry over to the next check.
 MIN_ROWS = 200
-# Rows of one look: enough for the tests of many, and to know the index to a hundredth. More would only cost
-# those who send rows by the thousand.
+# Sample size per check: enough for the large-sample tests and for a PSI error of 0.01. More would slow down large
+# requests.
 MAX_ROWS = 1200
-# Somebody who has just deployed looks soon: so often until there is something to tell.
+# Check this often until the first result, because users look for it right after deploying.
 FIRST_SECONDS = 10.0
-# Between two columns requests have the interpreter for themselves.
+# Pause between columns, which releases the GIL for requests.
 PAUSE_SECONDS = 0.005
-# A look that is under way when the server stops is finished, if that takes no longer.
+# How long shutdown waits for a check in progress.
 CLOSE_SECONDS = 10.0
 
 
 class Reservoir:
-    """Rows since the last look: each one seen is as likely as any other to be among those kept.
+    """A uniform reservoir sample of the rows since the last check.
 
-    K.-H. Li's algorithm L (ACM Transactions on Mathematical Software 20, 1994), which knows beforehand how
-    many rows it will pass over.
+    Uses K.-H. Li's algorithm L (ACM Transactions on Mathematical Software 20, 1994), which computes in advance how many
+    rows to skip.
     """
 
     def __init__(self, names: list[str], capacity: int = MAX_ROWS, seed: int = 0) -> None:
-        # Of rows that name their values, only these are kept.
+        # Only these fields of a record are stored.
         self._names = names
         self._capacity = capacity
         self._random = random.Random(seed)
@@ -65,7 +65,7 @@ class Reservoir:
         self._weight = 1.0
 
     def add(self, rows: list[Any], predictions: Any) -> None:
-        """Some of the rows of a request, or none, each with its answer."""
+        """Offers a request's rows and their predictions to the sample."""
         with self._lock:
             first, self._seen = self._seen, self._seen + len(rows)
             if self._next >= self._seen:
@@ -93,7 +93,7 @@ class Reservoir:
         self._next += int(math.log(1 - self._random.random()) / math.log1p(-self._weight))
 
     def _bounded(self, row: Any) -> Any:
-        """A row without what nobody looks at: a caller may send texts as long as a request."""
+        """Drops unmonitored fields and truncates values, to bound the sample's memory."""
         if isinstance(row, list):
             return [value if type(value) is float else _short(value) for value in row[:MAX_COLUMNS]]
         if isinstance(row, dict):
@@ -105,7 +105,7 @@ class Reservoir:
         return _short(row)
 
     def take(self, minimum: int = MIN_ROWS) -> list[tuple[Any, Any]]:
-        """All that is kept, to begin anew; nothing while it is less than `least`."""
+        """Returns the sample and resets it. Returns an empty list while it has fewer than `minimum` rows."""
         with self._lock:
             if len(self._rows) < minimum:
                 return []
@@ -128,23 +128,23 @@ class ReplicaMetrics:
         self._lock = threading.Lock()
 
     def log(self, metrics: dict[str, float]) -> None:
-        """Records figures, where the server is a replica."""
+        """Logs metrics if the server runs as a replica."""
         if _settings.platform_run() is None:
             return
         with self._lock:
-            # Opened by the first figures: a server that is only tried records nothing.
+            # Open the run lazily, so that a server under validation records nothing.
             self._run = self._run or training_run(system_metrics_seconds=0)
-            # The time is a step that grows on when the replica is started again.
+            # Use the time as the step, so that steps keep increasing across restarts.
             self._run.log_metrics(metrics, step=int(time.time()))
 
     def close(self) -> None:
-        """Writes what has been told."""
+        """Flushes the metrics and closes the run."""
         if self._run is not None:
             self._run.close()
 
 
 class DriftMonitor:
-    """Compares what is asked with a model's reference, every so many seconds."""
+    """Periodically compares sampled requests with the model's reference."""
 
     def __init__(
         self,
@@ -178,7 +178,7 @@ class DriftMonitor:
                 if pairs:
                     self._report(pairs)
                     seconds = self._seconds
-            except Exception as error:  # the model answers on, whatever is wrong with its reference
+            except Exception as error:  # a broken reference must not stop serving
                 notify(f"drift monitoring stopped: {type(error).__name__}: {error}")
                 return
 
@@ -203,6 +203,6 @@ class DriftMonitor:
         self._recording.log(metrics)
 
     def close(self) -> None:
-        """Finishes the look that is under way."""
+        """Stops the monitor after the check in progress."""
         self._ended.set()
         self._thread.join(CLOSE_SECONDS)

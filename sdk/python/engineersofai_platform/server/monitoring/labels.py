@@ -22,14 +22,14 @@ if TYPE_CHECKING:
 
     from .drift_monitor import ReplicaMetrics
 
-# The accuracy is that of the latest rows: enough to know it to two points, and few enough to follow a change.
+# Window for live accuracy: large enough for an error of two percentage points, and small enough to track changes.
 MAX_ROWS = 1000
 # Distinct predictions that are remembered, for a model that does not list its classes.
 MAX_CLASSES = 10_000
 
 
 def split(body: Any) -> tuple[Any, list[Any]]:
-    """A request without its labels, and those."""
+    """Splits a request body into the inputs and the labels."""
     if not isinstance(body, dict) or not isinstance(body.get("labels"), list):
         raise InvalidRequest(
             'the request has no labels; expected {"rows": [...], "labels": [...]}, a label for each row'
@@ -43,7 +43,7 @@ def known_classes(classes: Any, new_classes: list[str]) -> Optional[list[Any]]:
 
 
 def check(labels: list[Any], rows: int, classes: Optional[list[Any]]) -> None:
-    """Refuses labels that would count as wrong answers only because of how they are written."""
+    """Rejects labels that would count as wrong predictions only because of their spelling."""
     if len(labels) != rows:
         raise InvalidRequest(f"the request has {rows} rows and {len(labels)} labels; expected a label for each row")
     odd = [label for label in labels if _class_of(label) is None]
@@ -91,9 +91,9 @@ def _resolved(labels: list[Any], known: set[str]) -> list[str]:
 
 
 def _class_of(value: Any) -> Optional[str]:
-    """One text for `1`, `1.0`, `true` and `"1"`; None for what is no class."""
+    """Normalizes `1`, `1.0`, `true` and `"1"` to one string. Returns None if the value cannot be a class."""
     if isinstance(value, dict):
-        # As classifiers of Transformers answer.
+        # The output format of Transformers classifiers.
         return _class_of(value.get("label"))
     if isinstance(value, int) or isinstance(value, float) and value.is_integer():
         return str(int(value))
@@ -101,7 +101,7 @@ def _class_of(value: Any) -> Optional[str]:
 
 
 class Accuracy:
-    """Which of the latest labelled rows were answered correctly."""
+    """Accuracy over a sliding window of labelled rows."""
 
     def __init__(self, recording: ReplicaMetrics, registry: CollectorRegistry) -> None:
         self._recording = recording

@@ -1,6 +1,6 @@
-"""The values of a column or an array: which ones a model takes, and how they are given to it.
+"""Validates the values of columns and arrays, and converts them to the model's types.
 
-Nothing is rounded, wrapped or guessed: what could be read in two ways is refused with what is allowed.
+Values are never rounded, wrapped or guessed. An ambiguous value is rejected, and the error says what is allowed.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any, Optional
 
-# What JSON has no number for, as answers of the server write it.
+# JSON has no infinities, so requests and responses use these strings.
 INFINITIES = {"inf": float("inf"), "-inf": float("-inf")}
 
 
 class InvalidRequest(Exception):
-    """The request cannot be answered: what was wrong and what is allowed."""
+    """The request is invalid (400). The message says what is wrong and what is allowed."""
 
 
 class _InvalidValue(Exception):
-    """This value is none of the column's: what is allowed."""
+    """A value does not match its column. The message describes the allowed values."""
 
 
 class _ParseError(_InvalidValue):
-    """It is of the right kind, and still cannot be read: the value itself is told."""
+    """A value has the right JSON type but cannot be parsed, so the error quotes it."""
 
 
 def kind_of(value: Any) -> str:
-    """What a JSON value is, in JSON's words."""
+    """Names the JSON type of a value, for error messages."""
     if value is None:
         return "null"
     kinds = {bool: "a boolean", str: "text", list: "a list", dict: "an object"}
@@ -46,7 +46,7 @@ def _is_number(value: Any) -> bool:
 
 
 def _describe_error(value: Any, invalid: _InvalidValue) -> str:
-    """What was given, and what is allowed."""
+    """Describes an invalid value and the allowed values."""
     shown = kind_of(value)
     if _is_number(value):
         shown = str(value)
@@ -158,7 +158,7 @@ _OBJECTS: dict[str, Callable[[Any], Any]] = {
 
 
 def _family(dtype: str) -> str:
-    """What values of a type of NumPy, pandas or Arrow are."""
+    """Classifies a NumPy, pandas or Arrow dtype, for example as "date" or "number"."""
     name = dtype.lower()
     if name.startswith("sparse["):
         name = name[7:]
@@ -178,7 +178,7 @@ def _family(dtype: str) -> str:
 
 
 def _takes_missing(dtype: str) -> bool:
-    """NumPy's whole numbers and booleans have no value for what is missing; pandas' own, with a capital, have."""
+    """Whether the dtype is nullable. NumPy's int and bool are not, but pandas' Int64 and boolean are."""
     return not dtype.startswith(("int", "uint", "bool")) or dtype == "boolean" or "pyarrow" in dtype
 
 
@@ -187,12 +187,12 @@ class Column:
 
     def __init__(self, described: dict[str, Any], accepts_floats: bool = False) -> None:
         self.name: str = described["name"]
-        # Tables made of arrays have numbers for names.
+        # A DataFrame built from an array has integer column labels.
         self.label = described.get("label", self.name)
         self.dtype: str = described["dtype"]
-        # The model was trained with it and does not look at it.
+        # The column was in the training data, but the model ignores it.
         self.is_optional: bool = described.get("optional", False)
-        # The model kept its name with underscores for spaces, and callers have it as it was.
+        # LightGBM replaces spaces in names with underscores, but clients send the original names.
         self.may_have_spaces: bool = described.get("may_have_spaces", False)
         self.categories: Optional[list[Any]] = described.get("categories")
         self._is_ordered: bool = described.get("ordered", False)
@@ -201,10 +201,10 @@ class Column:
         self.family = _family(self.dtype)
         self.holds: str = described.get("holds", "anything")
         self.missing = None if described.get("missing") == "None" else float("nan")
-        # The model computes with floats, whatever its example happened to hold.
+        # The model converts inputs to floats, so accept them even if the example had only integers.
         self._accepts_floats = accepts_floats and self.family == "whole"
         self._takes_missing = self.categories is not None or self._accepts_floats or _takes_missing(self.dtype)
-        # An earlier release did not record what Python objects are missing: None stays None.
+        # Signatures of earlier releases do not record how missing objects are represented, so pass None unchanged.
         if self.family == "object" and "holds" not in described:
             self.missing = None
         self._has_zone = "," in self.dtype or "tz=" in self.dtype
@@ -224,7 +224,7 @@ class Column:
             self._read = _integer(self.dtype, self._accepts_floats) if is_integer else readers[self.family]
 
     def read(self, value: Any, row: int) -> Any:
-        """The value as the model is given it."""
+        """Validates and converts one value."""
         # pandas marks a missing value of any type as NaN, and Python's json module sends it as such.
         if value != value and self._takes_missing:
             value = None
@@ -251,14 +251,14 @@ class Column:
             return pandas.Categorical(values, dtype=pandas.CategoricalDtype(self.categories, self._is_ordered))
         if self.family == "object" and self.dtype == "object":
             if self.holds == "anything" and all(value is None or type(value) in (int, float, bool) for value in values):
-                # Nobody knows its type: pandas gives numbers the one that they would have in a file.
+                # The type is unknown, so let pandas infer it as it would from a file.
                 return pandas.Series(values)
             found = numpy.empty(len(values), dtype=object)
             for index, value in enumerate(values):
                 found[index] = self.missing if value is None else value
             return found
         if self._accepts_floats and any(value is None or type(value) is float for value in values):
-            # As pandas has them, too.
+            # pandas also uses float64 for such a column.
             return numpy.array(values, dtype="float64")
         if self.family in ("whole", "number", "boolean") and re.fullmatch(r"[a-z]+\d*", self.dtype):
             if self.dtype != "boolean":
@@ -268,7 +268,7 @@ class Column:
         return pandas.Series(values, dtype=object).astype(self.dtype).array
 
     def _zoned(self, pandas: Any, values: list[Any]) -> Any:
-        """Moments in the column's time zone; those that were written without one are in it already."""
+        """Converts timestamps to the column's time zone. Naive timestamps are assumed to be in that zone."""
         zone = pandas.Series([], dtype=self.dtype).dt.tz
         moments = [pandas.NaT if value is None else pandas.Timestamp(value) for value in values]
         moments = [item if item is pandas.NaT or item.tzinfo else item.tz_localize(zone) for item in moments]
@@ -287,7 +287,7 @@ class Column:
 
 
 def schema_of(dtype: str) -> dict[str, Any]:
-    """JSON schema of a value of a type."""
+    """Returns the JSON schema of a dtype."""
     family = _family(dtype)
     if family == "date":
         return {"type": "string", "format": "date-time"}
@@ -296,7 +296,7 @@ def schema_of(dtype: str) -> dict[str, Any]:
 
 
 def lines(rows: list[Any], columns: list[Column]) -> list[list[Any]]:
-    """The values of each row in the order of the columns, checked."""
+    """Validates the rows, and returns their values in column order."""
     return [_line(number, row, columns) for number, row in enumerate(rows, 1)]
 
 
@@ -357,7 +357,7 @@ _SCALARS: dict[str, Callable[[Any], Any]] = {
 
 
 def scalar(value: Any, dtype: str, location: str, is_strict: bool) -> Any:
-    """A value within lists, of the Python type that the example had there."""
+    """Converts a list item to the Python type that it had in the example."""
     try:
         return _SCALARS.get(dtype, _anything)(value)
     except _InvalidValue as invalid:
@@ -380,13 +380,13 @@ def tensor(rows: list[Any], described: dict[str, Any], accepts_floats: bool = Fa
     dtype = described["dtype"]
     family = _family(dtype)
     is_number = family in ("whole", "number", "boolean")
-    # Of a list that has some text, NumPy makes text of all.
+    # Without dtype=object, NumPy would convert all values of a mixed list to strings.
     array = _array(rows, None if is_number else object)
     wanted, given = described["shape"][1:], list(array.shape[1:])
     if len(wanted) != len(given) or any(size not in (-1, found) for size, found in zip(wanted, given)):
         raise InvalidRequest(f"each row has the shape {given}; the model takes {wanted}")
     if accepts_floats and family == "whole" and array.dtype.kind in "fO":
-        # The model computes with floats, whatever its example happened to hold.
+        # The model converts inputs to floats, so accept them even if the example had only integers.
         dtype, family = "float64", "number"
     if array.dtype.kind == "b" and described.get("booleans"):
         array = array.astype(dtype)
@@ -395,7 +395,7 @@ def tensor(rows: list[Any], described: dict[str, Any], accepts_floats: bool = Fa
 
 def _numbers(array: Any, dtype: str, family: str) -> Any:
     if array.dtype.kind == "O" and family == "number":
-        # Null, where a value is missing.
+        # Convert nulls to NaN.
         if all(value is None or _is_number(value) for value in array.ravel()):
             array = array.astype("float64")
     kind = array.dtype.kind
@@ -414,7 +414,7 @@ def _numbers(array: Any, dtype: str, family: str) -> Any:
 
 
 def _objects(array: Any, dtype: str, family: str, holds: str) -> Any:
-    """Text, dates and other things, each value read by itself."""
+    """Converts an array of strings, dates or other objects value by value."""
     read = {"date": _timestamp(False), "duration": _duration, "text": _text}.get(family) or _OBJECTS.get(
         holds, _anything
     )
@@ -426,5 +426,5 @@ def _objects(array: Any, dtype: str, family: str, holds: str) -> Any:
             raise InvalidRequest(f"the rows hold {_describe_error(value, invalid)}") from None
     if family in ("date", "duration"):
         return flat.astype(dtype).reshape(array.shape)
-    # Text of any length: the longest of the example is no limit.
+    # Do not truncate strings to the length of the example's dtype.
     return array.astype("str") if dtype.startswith("<U") else array

@@ -1,7 +1,7 @@
-"""Dates and times in requests: read as what was written, or refused.
+"""Strict parsing of dates and times in requests.
 
-Python's usual parsers guess: 01/02 is read as January or as February, by what else stands in the column, and a
-number as nanoseconds. A served model would answer about another day, and nobody would notice.
+Common parsers guess: 01/02 is in January or February depending on the other rows, and a number means nanoseconds. The
+model would then silently predict for the wrong date.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ _ISO = re.compile(
     r"(?:[T ](\d{1,2}):(\d{2})(?::(\d{2})(?:[.,](\d{1,9})\d*)?)?\s*(Z|z|UTC|[+-]\d{2}(?::?\d{2})?)?)?"
 )
 _DURATION = re.compile(r"(?:(-?\d+) days?)?(?:(?:^| )([+-]?)(\d{1,2}):(\d{2}):(\d{2}(?:\.\d{1,9})?))?")
-# As ISO 8601 has them, and pandas writes them into JSON. Months and years are of no certain length.
+# ISO 8601 durations, as pandas writes them to JSON. Months and years are excluded because their length varies.
 _ISO_DURATION = re.compile(r"-?P(?=[\dT-])(?:-?\d+D)?(?:T(?=\d)(?:\d+H)?(?:\d+M)?(?:\d+(?:\.\d{1,9})?S)?)?")
-# JSON from pandas has milliseconds since 1970. A smaller number could as well be seconds, and a larger one
-# microseconds: those in between are of 1973 to 2286, or before 1966.
+# pandas writes timestamps as milliseconds since 1970. Smaller numbers could be seconds, and larger ones microseconds.
+# This range covers 1973 to 2286, and negative values cover dates before 1966.
 MIN_MILLISECONDS, MAX_MILLISECONDS = 10**11, 10**13
 
 
 def iso(value: Any, has_zone: bool) -> Optional[str]:
-    """The text that pandas and NumPy read as this moment; None where it is not certain which one is meant.
+    """Normalizes a timestamp to ISO 8601. Returns None if it is invalid or ambiguous.
 
-    What has no time zone of its own is in the column's. A column without one takes UTC as it is, and no other:
-    whether the clock or the moment matters there, nobody knows.
+    A naive value is in the column's time zone. A naive column accepts UTC but no other offset, because it is unknown
+    whether the model expects local time or UTC.
     """
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         if not MIN_MILLISECONDS <= abs(value) < MAX_MILLISECONDS:
@@ -63,6 +63,6 @@ def iso(value: Any, has_zone: bool) -> Optional[str]:
 
 
 def duration(value: Any) -> Optional[str]:
-    """A duration as pandas writes and reads it; None for everything else, numbers included, whose unit nobody knows."""
+    """Returns the text if it is a duration that pandas can parse, else None. Numbers lack a unit, and are invalid."""
     text = value.strip() if isinstance(value, str) else ""
     return text if text and (_DURATION.fullmatch(text) or _ISO_DURATION.fullmatch(text)) else None

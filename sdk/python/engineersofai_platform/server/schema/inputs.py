@@ -1,6 +1,6 @@
-"""From a request's JSON to what the model takes, checked against the signature it was registered with.
+"""Converts a request's JSON to model inputs, validated against the registered signature.
 
-A request that does not fit is refused with what was given and what is allowed, before the model sees it.
+An invalid request is rejected before it reaches the model. The error names the value and what is allowed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ FORMS = (
 
 
 def example_body(example: Any) -> Any:
-    """The example of a registration as somebody would send it."""
+    """Converts a stored example to a request body."""
     if isinstance(example, dict) and set(example) == {"columns", "rows"}:
         return {"rows": example["rows"]}
     if isinstance(example, dict) and set(example) == {"columns"} and isinstance(example["columns"], dict):
@@ -35,7 +35,7 @@ def example_body(example: Any) -> Any:
 
 
 def rows_of(body: Any, input_schema: Optional[Inputs] = None) -> list[Any]:
-    """The rows of a request in any of its forms. The signature, `taken`, decides where a form has two meanings."""
+    """Extracts the rows from any supported request format. `input_schema` resolves ambiguous formats."""
     input_schema = input_schema or Inputs(None)
     if isinstance(body, dict) and "params" in body:
         if body["params"]:
@@ -64,7 +64,7 @@ def rows_of(body: Any, input_schema: Optional[Inputs] = None) -> list[Any]:
 
 
 def _named(columns: Any, data: Any) -> list[dict[str, Any]]:
-    """Rows as `DataFrame.to_json(orient="split")` has them."""
+    """Converts the output of `DataFrame.to_json(orient="split")` to records."""
     is_table = isinstance(columns, list) and isinstance(data, list)
     if not is_table or not all(isinstance(row, list) and len(row) == len(columns) for row in data):
         raise InvalidRequest("data must be a list of rows, each a list with one value per column")
@@ -90,14 +90,17 @@ def _transposed(columns: Any) -> list[dict[str, Any]]:
 
 
 def arrange(rows: list[Any], described: Optional[dict[str, Any]]) -> Any:
-    """Rows in the form of the example that the model was registered with: a table, an array, a list."""
+    """Converts rows to the type of the registered example: a table, an array or a list."""
     input_schema = Inputs(described)
     return input_schema.build([input_schema.read(rows)])
 
 
 class Inputs:
-    """What a model takes. Rows are read request by request, so that one that does not fit is refused alone, and
-    built into one input for all that are answered together."""
+    """A model's input schema.
+
+    `read` validates each request separately, so that an invalid one does not fail the others. `build` then combines
+    them into one batch.
+    """
 
     def __init__(self, described: Optional[dict[str, Any]], accepts_floats: bool = False) -> None:
         self.described = described or {}
@@ -105,7 +108,7 @@ class Inputs:
         self._accepts_floats = accepts_floats
         self.columns: list[columns.Column] = []
         self.fields: dict[str, Inputs] = {}
-        # The model was registered with one record instead of several: it is asked row by row.
+        # True if the example was a single record. The model is then called once per row.
         self.is_single = self.kind == "scalar" or self.kind == "tensor" and not self.described["shape"]
         if self.kind == "table":
             self.columns = [columns.Column(item, accepts_floats) for item in self.described["columns"]]
@@ -147,7 +150,7 @@ class Inputs:
         return [[row[name] for name in names] for row in rows]
 
     def read(self, rows: list[Any]) -> Any:
-        """The rows, checked; refuses what the model was not registered for."""
+        """Validates and converts the rows of one request."""
         if self.is_single:
             if self.kind == "scalar":
                 return [_value(row, self.described, f"row {number}") for number, row in enumerate(rows, 1)]
@@ -166,13 +169,13 @@ class Inputs:
         return list(rows)
 
     def shape_of(self, part: Any) -> object:
-        """What parts must have in common to be built into one input."""
+        """Returns a key that must be equal for requests to share a batch."""
         if self.fields:
             return tuple(field.shape_of(part[name]) for name, field in self.fields.items())
         return part.shape[1:] if self.kind == "tensor" and not self.is_single else None
 
     def build(self, parts: list[Any]) -> Any:
-        """One input for the model, of what was read of one or more requests."""
+        """Combines the results of `read` into one model input."""
         if self.fields:
             return {name: field.build([part[name] for part in parts]) for name, field in self.fields.items()}
         if self.kind == "tensor" and not self.is_single:
@@ -186,8 +189,10 @@ class Inputs:
 
 
 def _value(value: Any, described: Optional[dict[str, Any]], location: str, is_strict: bool = True) -> Any:
-    """A value of lists within lists, as the example had it: floats for whole numbers, which many clients write
-    without a point. Earlier releases described only the first item of a list: nothing is refused by that."""
+    """Converts nested values to the example's types, because many clients write 1.0 as 1.
+
+    Signatures of earlier releases describe only the first item of a list, and are not enforced.
+    """
     described = described or {}
     kind = described.get("kind")
     if kind == "list":

@@ -1,7 +1,7 @@
-"""Pictures and sound in JSON: as base64, alone or as a data URL.
+"""Decodes images and audio that are sent as base64 or as data URLs.
 
-A name of a file or an address is refused. Libraries open those too, and a caller could have this machine read what
-is no business of theirs.
+File paths and other URLs are rejected. The libraries would open them, which would give clients access to this machine's
+files and network.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# Pixels of a picture: a few kilobytes may hold more than memory does.
+# Guards against decompression bombs.
 MAX_PIXELS = 100_000_000
 
 
@@ -35,7 +35,7 @@ def _bytes(value: Any, what: str) -> bytes:
 
 
 def image(value: Any) -> Any:
-    """A picture of Pillow's."""
+    """Decodes a PIL image."""
     import PIL.Image  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     content = _bytes(value, "an image")
@@ -51,7 +51,7 @@ def image(value: Any) -> Any:
 
 
 def audio(value: Any) -> Any:
-    """Samples and their rate, of a WAV file."""
+    """Decodes a WAV file into mono samples and their sampling rate."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     content = _bytes(value, "a WAV file")
@@ -69,7 +69,7 @@ def audio(value: Any) -> Any:
 
 
 def encode_images(value: Any) -> Any:
-    """An answer with its pictures as data URLs."""
+    """Replaces the images in a prediction with data URLs."""
     if isinstance(value, dict):
         return {name: encode_images(item) for name, item in value.items()}
     if isinstance(value, (list, tuple)):
@@ -82,7 +82,7 @@ def encode_images(value: Any) -> Any:
 
 
 def grey(shade: int, side: int = 64) -> str:
-    """A picture of one shade, from 0 to 255."""
+    """Returns a uniform grey PNG as a data URL. `shade` ranges from 0 to 255."""
 
     def part(name: bytes, content: bytes) -> bytes:
         return struct.pack(">I", len(content)) + name + content + struct.pack(">I", zlib.crc32(name + content))
@@ -103,6 +103,6 @@ def _silence(rate: int) -> str:
     return "data:audio/wav;base64," + base64.b64encode(packed.getvalue()).decode()
 
 
-# What a model is tried with that has no example.
+# Synthetic inputs for probing a model that has no example.
 IMAGE = grey(128)
 AUDIO = _silence(16_000)
