@@ -36,7 +36,7 @@ def main() -> None:
         for _ in range(requests):
             start = time.thread_time()
             given = inputs.rows_of(json.loads(body))
-            answers = signatures.plain(model.predict(inputs.arrange(given, described)))
+            answers = signatures.to_jsonable(model.predict(inputs.arrange(given, described)))
             json.dumps({"predictions": answers})
             answered = time.thread_time()
             sample.add(given, answers)

@@ -6,7 +6,7 @@
         run.log_metrics({"loss": 0.1})
 
 Importing this package must stay cheap, since every script pays for it: each name is loaded when it is
-first used. `_WHERE` and the imports for type checkers must list the same names.
+first used. `_EXPORTS` and the imports for type checkers must list the same names.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ if TYPE_CHECKING:
     from .pipelines.results import Result, StepFailed
 else:
     # Pickled models and step results refer to these modules by name, so they must not be renamed.
-    _WHERE = {
+    _EXPORTS = {
         "_autolog": ("autolog",),
         "_checkpoints": ("Checkpoint",),
         "_deployments": ("Deployment", "deploy"),
@@ -81,7 +81,7 @@ else:
         """Imports a public name on first use and caches it in the module."""
         from importlib import import_module
 
-        for module, names in _WHERE.items():
+        for module, names in _EXPORTS.items():
             if name in names:
                 found = globals()[name] = getattr(import_module("." + module, __name__), name)
                 return found

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from typing import Any, Union
 
 # Maximum attempts per download.
-TRIES = 3
+MAX_ATTEMPTS = 3
 
 
 class Artifact:
@@ -54,7 +54,7 @@ def fetch(api_client: ApiClient, file: Artifact, folder: str) -> str:
     try:
         os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
         with open(temporary, "w+b") as writer:
-            for left in reversed(range(TRIES)):
+            for left in reversed(range(MAX_ATTEMPTS)):
                 try:
                     api_client.fetch(f"/v1/blobs/{file.sha256}", writer)
                 except Unavailable:
@@ -65,7 +65,9 @@ def fetch(api_client: ApiClient, file: Artifact, folder: str) -> str:
                 if sha256_of(temporary) == file.sha256:
                     break
                 if left == 0:
-                    raise PlatformError(f"{file.path} failed its checksum {TRIES} times; the download was discarded")
+                    raise PlatformError(
+                        f"{file.path} failed its checksum {MAX_ATTEMPTS} times; the download was discarded"
+                    )
         os.replace(temporary, path)
         return path
     except OSError as error:

@@ -83,7 +83,7 @@ def load_model(model: Union[str, ModelVersion], version: Optional[int] = None, *
         view = _version(api_client, name, version)
         folder = _cached(api_client, name, view)
         manifest = loading.manifest_of(folder)
-        if not trusted and _runs_code(loading.form_of(manifest), manifest, folder):
+        if not trusted and _runs_code(loading.format_of(manifest), manifest, folder):
             _require_owner(api_client, name, view)
     return _load(name, view["version"], manifest, folder)
 

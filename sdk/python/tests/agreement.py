@@ -36,10 +36,10 @@ def assert_load_model_agrees(url, rows, rng):
         rows = [dict(zip(names, row)) for row in data]
         bodies = [{"dataframe_records": rows}, {"dataframe_split": {"columns": names, "data": data}}]
         objects = [pandas.DataFrame(rows, index=[9, 3, 3, 0])]
-        if not url.serving.model.input_schema.is_single:
+        if not url.service.model.input_schema.is_single:
             bodies.append({"inputs": by_column})
             objects.append(by_column)
-        if url.serving.model.input_schema.kind == "table":
+        if url.service.model.input_schema.kind == "table":
             misnamed = pandas.DataFrame(rows).rename(columns={names[0]: "other"})
             assert url.request(misnamed.to_dict("records"))[0] == 400
             with pytest.raises(PlatformError, match="lacks"):
@@ -48,13 +48,13 @@ def assert_load_model_agrees(url, rows, rng):
         bodies, objects = [{"dataframe_records": [{"text": row} for row in rows]}], [pandas.Series(rows)]
     else:
         bodies, objects = [{"dataframe_split": {"data": rows}}], [numpy.array(rows)]
-    has_probabilities = url.serving.model.predictor.probabilities is not None
+    has_probabilities = url.service.model.predictor.probabilities is not None
     path = f"/invocations?probabilities={int(has_probabilities)}"
     status, wanted = url.request(rows, path)
     assert status == 200, wanted
     for body in [{"inputs": rows, "params": {}}, *bodies]:
         assert approx_equal(url.request(body, path)[1], wanted), body
     for given in [rows, *objects]:
-        assert approx_equal(signatures.plain(loaded.predict(given)), wanted["predictions"]), given
+        assert approx_equal(signatures.to_jsonable(loaded.predict(given)), wanted["predictions"]), given
         if has_probabilities:
-            assert approx_equal(signatures.plain(loaded.predict_proba(given)), wanted["probabilities"]), given
+            assert approx_equal(signatures.to_jsonable(loaded.predict_proba(given)), wanted["probabilities"]), given

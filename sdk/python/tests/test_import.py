@@ -13,7 +13,7 @@ from fake_mlflow import FakePlatform, FakeSource, Interrupted
 from engineersofai_platform._errors import PlatformError
 from engineersofai_platform._import import batch, runs, target
 from engineersofai_platform._import.command import Import
-from engineersofai_platform._import.count import compared
+from engineersofai_platform._import.count import compare_counts
 from engineersofai_platform._import.progress import Progress
 from engineersofai_platform._import.source import Source, check
 
@@ -83,7 +83,7 @@ def test_references_are_translated_to_platform_ids(source, monkeypatch):
     platform = FakePlatform()
     work = start(source, platform, monkeypatch)
     assert work.progress.reasons == []
-    assert all(here == there for _, here, there in compared(work.counts, work.platform))
+    assert all(here == there for _, here, there in compare_counts(work.counts, work.platform))
     by_origin = {run["tags"]["platform.import.origin"]: (id, run) for id, run in platform.runs.items()}
     (parent, _), (child, run) = by_origin[PARENT], by_origin[CHILD]
     assert run["tags"]["mlflow.parentRunId"] == parent
@@ -159,7 +159,7 @@ def test_rejected_entries_are_reported_and_the_rest_is_imported(source, monkeypa
     assert "'b*' in its params" in reasons and f"run refused ({'2' * 32}): run_name" in reasons
     there = next(item for item in platform.runs.values() if item["tags"]["platform.import.origin"] == "e" * 32)
     assert there["params"] == {"a": "1", "c": "3"}
-    rows = {kind: (here, there) for kind, here, there in compared(work.counts, work.platform)}
+    rows = {kind: (here, there) for kind, here, there in compare_counts(work.counts, work.platform)}
     assert rows["runs"][0] == 5 and rows["runs"][1] < 5
 
 

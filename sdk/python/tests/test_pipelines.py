@@ -20,7 +20,7 @@ import pytest
 import engineersofai_platform as platform
 from engineersofai_platform.pipelines import parameters
 from engineersofai_platform.pipelines.caching import fingerprints, states
-from engineersofai_platform.pipelines.values import Decoder, Encoder, stored_in, text_of
+from engineersofai_platform.pipelines.values import Decoder, Encoder, stored_in, to_json
 
 
 def test_pipeline_runs_in_process_without_a_server(script):
@@ -80,8 +80,8 @@ def test_map_zips_lists_and_broadcasts_tuples():
 
 def round_trip(value, folder):
     """Encodes and decodes a value. Returns it with the formats that were used."""
-    expression = json.loads(text_of(Encoder(str(folder)).encode(value)))
-    formats = collections.Counter(word for word in text_of(expression).split('"') if word in FORMATS)
+    expression = json.loads(to_json(Encoder(str(folder)).encode(value)))
+    formats = collections.Counter(word for word in to_json(expression).split('"') if word in FORMATS)
     return Decoder(lambda sha256: str(folder / sha256)).decode(expression), dict(formats)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-ASK = """
+READ_SECRETS = """
     import sys
     for name in sys.argv[1:]:
         try:
@@ -17,7 +17,7 @@ def test_run_can_read_only_requested_secrets(script, tmp_path):
     folder.mkdir()
     (folder / "HF_TOKEN").write_bytes(b"hf_1\r\n")
     (tmp_path / "OTHER").write_text("not yours")
-    code = ASK.replace("sys.argv[1:]", "['HF_TOKEN', 'S3_KEY', '../OTHER']")
+    code = READ_SECRETS.replace("sys.argv[1:]", "['HF_TOKEN', 'S3_KEY', '../OTHER']")
     message = script(code, PLATFORM_SECRETS=str(folder), S3_KEY="from outside")[0].splitlines()
     assert message == [
         "'hf_1\\r\\n'",
@@ -27,7 +27,7 @@ def test_run_can_read_only_requested_secrets(script, tmp_path):
 
 
 def test_secret_falls_back_to_environment_variable_locally(script):
-    code = ASK.replace("sys.argv[1:]", "['HF_TOKEN', 'S3_KEY']")
+    code = READ_SECRETS.replace("sys.argv[1:]", "['HF_TOKEN', 'S3_KEY']")
     message = script(code, HF_TOKEN="hf_2")[0].splitlines()
     assert message[0] == "'hf_2'"
     assert "platform run --secret S3_KEY" in message[1]

@@ -113,14 +113,14 @@ def test_a_served_model_reads_requests_like_its_training_file(tmp_path):
     from sklearn.preprocessing import OrdinalEncoder
     from sklearn.tree import DecisionTreeClassifier
 
-    chance = random.Random(1)
+    rng = random.Random(1)
     days = [datetime.date(2025, 1, 2) + datetime.timedelta(at * 5) for at in range(60)]
     cells = {
-        "amount": [f"{chance.randrange(1, 9)}.{chance.randrange(1000):03}{chance.choice(['', ',5'])}" for _ in days],
+        "amount": [f"{rng.randrange(1, 9)}.{rng.randrange(1000):03}{rng.choice(['', ',5'])}" for _ in days],
         "day": [f"{day:%m/%d/%Y}" for day in days],
-        "zip": [chance.choice(["01067", "1067"]) for _ in days],
+        "zip": [rng.choice(["01067", "1067"]) for _ in days],
     }
-    labels = [chance.choice(["None", "NA", "1"]) for _ in days]
+    labels = [rng.choice(["None", "NA", "1"]) for _ in days]
     path = write(tmp_path, {"y": labels, **cells}, ";")
     table = read_csv(path, ignored=["y"])
     rows = table.to_pandas()
@@ -132,11 +132,11 @@ def test_a_served_model_reads_requests_like_its_training_file(tmp_path):
         header, *lines = path.read_bytes().splitlines(keepends=True)
         for at, line in enumerate(lines):
             record = {name: column[at] for name, column in cells.items()}
-            answer = server.request("/predict", header + line, as_csv)[1]
-            assert answer["predictions"] == [labels[at]] and "ignored columns: y" in answer["notes"]
+            response = server.request("/predict", header + line, as_csv)[1]
+            assert response["predictions"] == [labels[at]] and "ignored columns: y" in response["notes"]
             spellings = [record["day"], f"{days[at]:%d.%m.%Y}", int(f"{days[at]:%Y%m%d}")]
-            answer = server.request("/predict", [{**record, "day": day} for day in spellings])[1]
-            assert answer["predictions"] == [labels[at]] * 3
+            response = server.request("/predict", [{**record, "day": day} for day in spellings])[1]
+            assert response["predictions"] == [labels[at]] * 3
         assert server.request("/labels", path.read_bytes(), as_csv)[1]["accuracy"] == 1
         assert "must be a date" in server.request("/predict", [{**record, "day": "soon"}])[1]["error"]
         assert "1.234 or 1234" in server.request("/predict", b"amount,day,zip\n1.234,,1067", as_csv)[1]["error"]

@@ -282,7 +282,7 @@ def _patch_lightning(module: Any) -> None:
 
 
 # Transformers arguments that are logged even if they have their default value.
-_USUAL_ARGUMENTS = ("learning_rate", "num_train_epochs", "per_device_train_batch_size", "seed")
+_ALWAYS_LOGGED = ("learning_rate", "num_train_epochs", "per_device_train_batch_size", "seed")
 
 
 def _patch_transformers(module: Any) -> None:
@@ -305,7 +305,7 @@ def _patch_transformers(module: Any) -> None:
         output = {
             name: getattr(given, name)
             for name, default in defaults.items()
-            if name in _USUAL_ARGUMENTS or getattr(given, name, default) != default
+            if name in _ALWAYS_LOGGED or getattr(given, name, default) != default
         }
         model = arguments[0].model
         return {**_simple(output), "model_class": type(model).__name__, "resumable_model": model}

@@ -55,7 +55,7 @@ def record(error: BaseException, rank: Optional[int]) -> None:
         # Tells the launcher that this process needs no second record.
         open(_marker(os.getpid()), "wb").close()
         secondary = is_secondary(error) or "killed by signal: Terminated" in str(error)
-        if secondary and stopping.is_held():
+        if secondary and stopping.is_deferred():
             return
         if ranks.count() > 1:
             rank = ranks.rank()

@@ -131,7 +131,7 @@ def saved() -> None:
         os.kill(os.getpid(), _deferred_signal)
 
 
-def is_held() -> bool:
+def is_deferred() -> bool:
     """Returns whether a stop signal is currently deferred."""
     return _deferred_signal is not None
 
@@ -176,7 +176,7 @@ def release(*, keep_listening: bool = False) -> None:
     global _collective, _stop_agreed, _deferred_at, save_requested
     _collective = _stop_agreed = False
     if keep_listening:
-        save_requested = save_requested or is_held()
+        save_requested = save_requested or is_deferred()
         return
     import threading
 

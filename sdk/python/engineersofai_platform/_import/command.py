@@ -9,7 +9,7 @@ from collections import deque
 from .. import _settings
 from .._client.transport import Rejected, Unreachable
 from .._errors import PlatformError
-from .count import Counts, compared
+from .count import Counts, compare_counts
 from .files import Files
 from .ids import Ids, pairs
 from .models import Models
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 # The default experiment, which every tenant has. It holds the logged models of versions whose run was deleted.
-DEFAULT = "0"
+DEFAULT_EXPERIMENT = "0"
 INTERRUPTED = 130
 
 
@@ -50,7 +50,7 @@ class Import:
         self.models.runs, self.runs.ensure_model = self.runs, self.models.ensure
         self.registry = Registry(source, platform, progress, self.ids, self.models)
 
-    def chosen(self) -> list[Any]:
+    def selected_experiments(self) -> list[Any]:
         """Experiments to import: those that were named, or all."""
         found = self.source.experiments()
         unknown = [name for name in self.names if name not in {item.name for item in found}]
@@ -113,10 +113,10 @@ class Import:
 
     def copy(self) -> None:
         """Copies everything that has not been imported yet."""
-        experiments = self.chosen()
+        experiments = self.selected_experiments()
         for item in experiments:
             self.ensure_experiment(item)
-        for id in sorted({*self.experiments.values(), DEFAULT}):
+        for id in sorted({*self.experiments.values(), DEFAULT_EXPERIMENT}):
             self.platform.load_existing(id, self.ids)
         at_source = [item for item in experiments if item.experiment_id in self.experiments]
         for item in at_source:
@@ -141,7 +141,7 @@ class Import:
 
     def count(self) -> None:
         """Counts the source only."""
-        experiments = self.chosen()
+        experiments = self.selected_experiments()
         self.counts.add_experiments(experiments)
         for item in experiments:
             for run in self.source.runs(item.experiment_id):
@@ -170,7 +170,7 @@ def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) ->
         source = Source(given, server.token)
         work = Import(source, platform, progress, names)
         work.count() if dry_run else work.copy()
-        rows = compared(work.counts, platform)
+        rows = compare_counts(work.counts, platform)
         platform.close()
     except (PlatformError, Rejected, Unreachable) as error:
         progress.notify(str(error))

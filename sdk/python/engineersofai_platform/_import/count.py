@@ -57,7 +57,7 @@ class Counts:
             self.add("model versions", origin_of(version))
 
 
-def compared(counts: Counts, platform: Platform) -> list[tuple[str, int, int]]:
+def compare_counts(counts: Counts, platform: Platform) -> list[tuple[str, int, int]]:
     """Returns (kind, count in the source, count on the platform) for each kind of entity."""
     existing = dict.fromkeys(KINDS, 0)
     wanted = counts.origins

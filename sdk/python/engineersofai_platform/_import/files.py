@@ -7,7 +7,7 @@ import tempfile
 
 from .._client.transport import Rejected
 from .._errors import PlatformError, reason
-from .target import OWN_FILES
+from .target import PLATFORM_URI_PREFIX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -39,12 +39,12 @@ class Files:
         # Each storage backend raises its own exception types.
         except Exception as error:
             return self._cannot_list(label, old, error)
-        known = self._platform.files(new) if skip_existing and new.startswith(OWN_FILES) else {}
+        known = self._platform.files(new) if skip_existing and new.startswith(PLATFORM_URI_PREFIX) else {}
         return self._copy_folder(label, folder, None, new, known)
 
     def backfill(self, label: str, old: str, new: str) -> None:
         """Copies the files of a moved store, which earlier releases left out of what they marked as complete."""
-        if old and self._source.is_moved(old) and new.startswith(OWN_FILES) and not self._platform.files(new):
+        if old and self._source.is_moved(old) and new.startswith(PLATFORM_URI_PREFIX) and not self._platform.files(new):
             self.copy(label, old, new, skip_existing=False)
 
     def _cannot_list(self, label: str, location: str, error: Exception) -> bool:
@@ -57,7 +57,7 @@ class Files:
             entries = list(folder.list_artifacts(path))
         except Exception as error:
             return self._cannot_list(label, repr(path or "/"), error)
-        if entries and not new.startswith(OWN_FILES):
+        if entries and not new.startswith(PLATFORM_URI_PREFIX):
             self._progress.add_difference(
                 f"{label}: its experiment on the platform stores files at {new}, where the platform does not write; "
                 "rename that experiment, and import again"

@@ -11,8 +11,8 @@ if TYPE_CHECKING:
     from typing import Optional, TextIO
 
 # Seconds between progress updates. A terminal redraws one line, but a log gets a new line each time.
-_ON_TERMINAL = 0.2
-_IN_LOG = 10.0
+_TERMINAL_INTERVAL_SECONDS = 0.2
+_LOG_INTERVAL_SECONDS = 10.0
 # Further differences are only counted.
 _MAX_REASONS = 50
 
@@ -79,7 +79,9 @@ class Progress:
     def show(self, is_last: bool = False) -> None:
         """Prints the progress line, at a limited rate."""
         now = time.monotonic()
-        if not is_last and now - self._shown_at < (_ON_TERMINAL if self._is_terminal else _IN_LOG):
+        if not is_last and now - self._shown_at < (
+            _TERMINAL_INTERVAL_SECONDS if self._is_terminal else _LOG_INTERVAL_SECONDS
+        ):
             return
         self._shown_at = now
         line = "platform: " + self.line()

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 API = "/api/2.0/mlflow/"
 FILES = "/api/2.0/mlflow-artifacts/artifacts/"
 # URI prefix of the artifacts that the platform stores.
-OWN_FILES = "mlflow-artifacts:/"
+PLATFORM_URI_PREFIX = "mlflow-artifacts:/"
 # Much longer than a coordinator restart or failover takes.
 TIMEOUT_SECONDS = 180.0
 # The server responds to an upload only after writing the file to disk.
@@ -158,7 +158,7 @@ class Platform:
     def files(self, uri: str, folder: str = "") -> dict[str, int]:
         """Sizes of all files below an artifact URI, by path."""
         found: dict[str, int] = {}
-        path = uri[len(OWN_FILES) :] + ("/" + folder if folder else "")
+        path = uri[len(PLATFORM_URI_PREFIX) :] + ("/" + folder if folder else "")
         query = urlencode({"path": path})
         result_for = self._with_retries(lambda: self._client.expect("GET", f"{FILES[:-1]}?{query}"))
         for entry in result_for.get("files", []):
@@ -171,7 +171,7 @@ class Platform:
 
     def send(self, uri: str, path: str, file: BinaryIO, length: int) -> None:
         """Uploads a file under an artifact URI. May raise Rejected."""
-        url = FILES + quote(uri[len(OWN_FILES) :] + "/" + path, safe="/")
+        url = FILES + quote(uri[len(PLATFORM_URI_PREFIX) :] + "/" + path, safe="/")
 
         def put() -> dict[str, Any]:
             file.seek(0)

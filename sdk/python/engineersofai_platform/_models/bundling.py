@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 # The SDK's package name. It is never bundled, because the server provides it.
-OWN = __name__.partition(".")[0]
+SDK_PACKAGE = __name__.partition(".")[0]
 
 
 class Code:
@@ -50,7 +50,7 @@ class Code:
 
     def _add_module(self, name: str) -> None:
         top = name.partition(".")[0]
-        if name in self.files or top in self.packages or top == OWN or top in sys.builtin_module_names:
+        if name in self.files or top in self.packages or top == SDK_PACKAGE or top in sys.builtin_module_names:
             return
         module = sys.modules.get(name)
         path = getattr(module, "__file__", None)

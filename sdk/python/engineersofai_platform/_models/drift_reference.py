@@ -14,7 +14,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 
 from .._errors import PlatformError, notify
-from .signatures import plain
+from .signatures import to_jsonable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -74,7 +74,9 @@ def predictions_of(model: Any, reference: Any, example: Any) -> Any:
         return None
     try:
         rows = _select_rows(reference, _sample_indices(_length(reference, "reference"), SAMPLE_VALUES))
-        predictions = plain(predict(rows[list(example.columns)] if _is_table(rows) and _is_table(example) else rows))
+        predictions = to_jsonable(
+            predict(rows[list(example.columns)] if _is_table(rows) and _is_table(example) else rows)
+        )
     except Exception:  # `predict` may need other inputs; the input columns are still monitored
         return None
     return predictions if isinstance(predictions, list) and len(predictions) >= MIN_ROWS else None
@@ -120,7 +122,7 @@ def _names(value: Any, what: str) -> list[str]:
     shape = getattr(value, "shape", None)
     if shape is not None:
         return [str(index) for index in range(shape[1])] if len(shape) == 2 else [""]
-    first = plain(value[0]) if isinstance(value, (list, tuple)) and value else None
+    first = to_jsonable(value[0]) if isinstance(value, (list, tuple)) and value else None
     if isinstance(first, dict):
         return list(first)
     return [str(index) for index in range(len(first))] if isinstance(first, list) else [""]
@@ -152,20 +154,20 @@ def _described(value: Any, names: list[str], what: str) -> list[dict[str, Any]]:
     if len(names) > MAX_COLUMNS:
         notify(f"only the first {MAX_COLUMNS} of {len(names)} columns of {what} are monitored for drift")
         names = names[:MAX_COLUMNS]
-    taken = _select_rows(value, _sample_indices(_length(value, what)))
+    rows_sample = _select_rows(value, _sample_indices(_length(value, what)))
     if _is_table(value):
         by_name = {str(name): name for name in value.columns}
-        columns = [taken[by_name[name]] for name in names]
+        columns = [rows_sample[by_name[name]] for name in names]
         return [column(name, [_cell(cell) for cell in item.to_list()]) for name, item in zip(names, columns)]
-    if len(getattr(taken, "shape", ())) == 2:
-        taken = taken[:, :MAX_COLUMNS]
+    if len(getattr(rows_sample, "shape", ())) == 2:
+        rows_sample = rows_sample[:, :MAX_COLUMNS]
     # Sparse matrices have no `tolist`.
-    rows = plain(taken.toarray() if hasattr(taken, "toarray") else taken)
+    rows = to_jsonable(rows_sample.toarray() if hasattr(rows_sample, "toarray") else rows_sample)
     return [column(name, [value_of(row, name, index) for row in rows]) for index, name in enumerate(names)]
 
 
 def _cell(value: Any) -> Any:
-    return plain(float(value) if type(value).__name__ == "Decimal" else value)
+    return to_jsonable(float(value) if type(value).__name__ == "Decimal" else value)
 
 
 def value_of(row: Any, name: str, index: int) -> Any:
@@ -206,7 +208,7 @@ def column(name: str, values: list[Any]) -> dict[str, Any]:
         if tail is not None:
             described["tail"] = tail
             tail["counts"] = tail_counts(described, values)
-    counts = counted(described, values)
+    counts = bin_counts(described, values)
     described["shares"] = [round(count / len(values), 6) for count in counts]
     return described
 
@@ -278,7 +280,7 @@ def category_of(value: Any) -> Optional[str]:
     return str(value)[:CATEGORY_CHARACTERS] if isinstance(value, (bool, int, float)) else type(value).__name__
 
 
-def counted(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
+def bin_counts(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
     """Counts the values in each bin of a column."""
     if described["kind"] == "number":
         edges = described["edges"]

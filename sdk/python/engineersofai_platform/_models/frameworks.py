@@ -135,7 +135,7 @@ def _classes(model: Any, limit: int = 1000) -> dict[str, Any]:
     from . import signatures
 
     try:
-        classes = signatures.plain(model.classes_)
+        classes = signatures.to_jsonable(model.classes_)
     except Exception:  # not fitted, or not a classifier
         return {}
     return {"classes": classes} if isinstance(classes, list) and len(classes) <= limit else {}

@@ -11,7 +11,7 @@ import itertools
 import re
 
 from .._errors import notify
-from .signatures import MAX_CATEGORIES, describe, objects, plain
+from .signatures import MAX_CATEGORIES, describe, objects, to_jsonable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -58,8 +58,8 @@ def signature_of(model: Any, name: str, is_quiet: bool = False) -> tuple[Optiona
     failure = ""
 
     def call_model(described: Any, rows: list[Any]) -> Any:
-        taken = Inputs(described)
-        return predict(taken.build([taken.read(rows)]))
+        schema = Inputs(described)
+        return predict(schema.build([schema.read(rows)]))
 
     for described, rows in candidates(model):
         try:
@@ -139,7 +139,7 @@ class _Column:
     def set_once(self, described: dict[str, Any], value: Any) -> None:
         """Sets the type unless an earlier pipeline step has set it."""
         if self.described is None:
-            self.described, self.value = described, plain(value)
+            self.described, self.value = described, to_jsonable(value)
 
 
 def _sklearn(model: Any) -> Iterator[InputCandidate]:
@@ -292,8 +292,8 @@ def _xgboost(model: Any) -> Iterator[InputCandidate]:
             if not categories.get(name):
                 # The model has only category codes, so values cannot be mapped to them.
                 return
-            columns.append({"name": name, "dtype": "category", "categories": plain(categories[name])})
-            row.append(plain(categories[name][0]))
+            columns.append({"name": name, "dtype": "category", "categories": to_jsonable(categories[name])})
+            row.append(to_jsonable(categories[name][0]))
             continue
         columns.append({"name": name, **{"int": {"dtype": "int64"}, "i": {"dtype": "bool"}}.get(kind, NUMBER)})
         row.append(True if kind == "i" else 1)
@@ -324,8 +324,8 @@ def _lightgbm(model: Any) -> Iterator[InputCandidate]:
         info = infos[index] if index < len(infos) else ""
         retained = categories.get(index)
         if retained is not None and len(retained) <= MAX_CATEGORIES:
-            columns.append({"name": name, "dtype": "category", "categories": plain(retained), **spaces})
-            row.append(plain(retained[0]))
+            columns.append({"name": name, "dtype": "category", "categories": to_jsonable(retained), **spaces})
+            row.append(to_jsonable(retained[0]))
         else:
             columns.append({"name": name, **NUMBER, **spaces})
             row.append(float(info[1:].partition(":")[0]) if info.startswith("[") else 1.0)

@@ -46,8 +46,8 @@ def _is_importable(name: str, path: str) -> bool:
     """Whether `import` finds a file of the same content."""
     relative = os.path.join(*name.split("."))
     for folder in sys.path:
-        for ending in (os.path.join("", "__init__.py"), ".py"):
-            found = os.path.join(folder or os.getcwd(), relative + ending)
+        for suffix in (os.path.join("", "__init__.py"), ".py"):
+            found = os.path.join(folder or os.getcwd(), relative + suffix)
             if os.path.isfile(found):
                 return _content(found) == _content(path)
     return False

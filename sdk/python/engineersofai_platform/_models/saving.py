@@ -76,7 +76,7 @@ def save(
         code = bundling.Code() if is_file else bundling.code_of(model, traverse=chosen.names_classes)
         rows = signatures.sample(example) if example is not None else None
         if signature is not None:
-            signature = signatures.plain(signature)
+            signature = signatures.to_jsonable(signature)
         elif example is not None:
             signature, rows = _inferred(model, name, example, rows)
         elif not is_file:

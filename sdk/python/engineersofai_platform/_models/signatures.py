@@ -108,7 +108,7 @@ def _column(name: Any, values: Any) -> dict[str, Any]:
     categories = getattr(dtype, "categories", None)
     # Models identify a category by its index, so store the complete list.
     if categories is not None and len(categories) <= MAX_CATEGORIES:
-        column["categories"] = plain(categories)
+        column["categories"] = to_jsonable(categories)
         if dtype.ordered:
             column["ordered"] = True
     elif column["dtype"] == "object":
@@ -145,20 +145,20 @@ def sample(value: Any) -> Any:
         head = value[:SAMPLE_ROWS]
         return {
             "columns": [str(name) for name in value.columns],
-            "rows": plain([list(row) for row in head.itertuples(index=False)])
+            "rows": to_jsonable([list(row) for row in head.itertuples(index=False)])
             if hasattr(head, "itertuples")
-            else plain(head.rows() if hasattr(head, "rows") else head.to_numpy()),
+            else to_jsonable(head.rows() if hasattr(head, "rows") else head.to_numpy()),
         }
     if getattr(value, "shape", None):
-        return plain(value[:SAMPLE_ROWS])
+        return to_jsonable(value[:SAMPLE_ROWS])
     if hasattr(value, "items"):
         return {"columns": {str(key): sample(field) for key, field in value.items()}}
     if isinstance(value, (list, tuple)):
-        return plain(list(value[:SAMPLE_ROWS]))
-    return plain(value)
+        return to_jsonable(list(value[:SAMPLE_ROWS]))
+    return to_jsonable(value)
 
 
-def plain(value: Any) -> Any:
+def to_jsonable(value: Any) -> Any:
     """Converts a value to JSON types: arrays to lists, missing values to None, infinities and dates to text."""
     if value is None or isinstance(value, (bool, str)):
         return value
@@ -169,9 +169,9 @@ def plain(value: Any) -> Any:
     if isinstance(value, int):
         return int(value)
     if isinstance(value, dict):
-        return {str(key): plain(field) for key, field in value.items()}
+        return {str(key): to_jsonable(field) for key, field in value.items()}
     if isinstance(value, (list, tuple, set)) or _is_stream(value):
-        return [plain(item) for item in value]
+        return [to_jsonable(item) for item in value]
     if type(value).__name__ in ("NAType", "NaTType"):
         return None
     if hasattr(value, "detach"):
@@ -189,9 +189,9 @@ def plain(value: Any) -> Any:
         if isinstance(listed, list) and _is_plain(value):
             # Fast path: converting each value would take longer than most predictions.
             return listed
-        return plain(listed) if not hasattr(listed, "tolist") else str(listed)
+        return to_jsonable(listed) if not hasattr(listed, "tolist") else str(listed)
     if hasattr(value, "items"):
-        return {str(key): plain(field) for key, field in value.items()}
+        return {str(key): to_jsonable(field) for key, field in value.items()}
     return str(value)
 
 
@@ -207,7 +207,7 @@ def _is_plain(value: Any) -> bool:
 def _dates(value: Any) -> Any:
     if hasattr(value, "to_numpy"):
         # Iterate over a pandas column, because conversion to NumPy would drop its time zone.
-        return [plain(item) for item in value]
+        return [to_jsonable(item) for item in value]
     texts = value.astype(str).tolist()
     return _without_missing(texts)
 

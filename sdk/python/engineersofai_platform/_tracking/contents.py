@@ -14,7 +14,7 @@ import sys
 import zlib
 
 from .._errors import PlatformError
-from .._models.signatures import plain
+from .._models.signatures import to_jsonable
 from .artifacts import clean_name
 from .journal import store_file
 from .recorder import TEXT_CHARACTERS
@@ -69,12 +69,12 @@ def _text(value: Any, extension: str) -> bytes:
 
 def _dict(value: Any, extension: str) -> bytes:
     if extension not in (".yaml", ".yml"):
-        return _json(plain(value), indent=2)
+        return _json(to_jsonable(value), indent=2)
     try:
         import yaml  # type: ignore[import-not-found, import-untyped, unused-ignore]
     except ImportError:
         raise PlatformError("YAML needs PyYAML: pip install pyyaml, or give a name that ends with .json") from None
-    return str(yaml.safe_dump(plain(value), sort_keys=False, allow_unicode=True)).encode("utf-8", "replace")
+    return str(yaml.safe_dump(to_jsonable(value), sort_keys=False, allow_unicode=True)).encode("utf-8", "replace")
 
 
 def _json(value: Any, indent: Optional[int] = None) -> bytes:
@@ -97,11 +97,11 @@ def _table(value: Any, extension: str) -> bytes:
 
 def _columns_and_rows(value: Any) -> tuple[list[str], list[list[Any]]]:
     if hasattr(value, "itertuples"):
-        return [str(name) for name in value.columns], plain(list(value.itertuples(index=False, name=None)))
+        return [str(name) for name in value.columns], to_jsonable(list(value.itertuples(index=False, name=None)))
     if hasattr(value, "columns") and hasattr(value, "rows"):
-        return [str(name) for name in value.columns], plain(value.rows())
+        return [str(name) for name in value.columns], to_jsonable(value.rows())
     if isinstance(value, dict):
-        given = [plain(column) for column in value.values()]
+        given = [to_jsonable(column) for column in value.values()]
         if not all(isinstance(column, list) for column in given) or len({len(column) for column in given}) > 1:
             raise PlatformError("the columns must be lists of equal length")
         return [str(name) for name in value], [list(row) for row in zip(*given)]
@@ -110,7 +110,7 @@ def _columns_and_rows(value: Any) -> tuple[list[str], list[list[Any]]]:
         raise PlatformError("the table must be a DataFrame, a list of dictionaries, or a dictionary of columns")
     # Columns are ordered by first appearance.
     columns = list(dict.fromkeys(name for row in rows for name in row))
-    return [str(name) for name in columns], [[plain(row.get(name)) for name in columns] for row in rows]
+    return [str(name) for name in columns], [[to_jsonable(row.get(name)) for name in columns] for row in rows]
 
 
 def _figure(value: Any, extension: str) -> bytes:

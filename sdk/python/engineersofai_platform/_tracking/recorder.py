@@ -36,7 +36,7 @@ MAX_PENDING_POINTS = 200_000
 _MINIMUM_STEP, _MAXIMUM_STEP = -(2**63), 2**63 - 1
 
 
-def text_of(value: object) -> str:
+def to_json(value: object) -> str:
     """Encodes compact JSON. Rejects NaN and infinities."""
     return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
@@ -108,7 +108,7 @@ class Recorder:
 
     def record(self, kind: str, **fields: object) -> None:
         """Buffers a record that is not a point."""
-        self.buffer.append((kind, text_of(fields)[1:-1]))
+        self.buffer.append((kind, to_json(fields)[1:-1]))
         if self.wake_entries == 0:
             self.on_buffer_full()
 
@@ -116,7 +116,7 @@ class Recorder:
         """Flushes the buffer and writes a record. Returns its sequence number, or None if the write failed."""
         if self.wake_entries == 0:
             self.on_buffer_full()
-        line = (f'"k":"{kind}",' + text_of(fields)[1:-1], 0)
+        line = (f'"k":"{kind}",' + to_json(fields)[1:-1], 0)
         with self._lock:
             self._encode()
             self._waiting.append(line)
@@ -204,7 +204,7 @@ class Recorder:
             # GIL. Python formats finite floats as valid JSON.
             count = len(points) // 4
             written = ("[%s,%s,%s,%s]," * count)[:-1] % tuple(points)
-            self._waiting.append((f'"k":"points","keys":{text_of(list(keys))},"points":[{written}]', count))
+            self._waiting.append((f'"k":"points","keys":{to_json(list(keys))},"points":[{written}]', count))
             self._waiting_points += count
             keys.clear()
             points.clear()

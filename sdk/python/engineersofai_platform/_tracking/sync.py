@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 # The same exit codes as the `platform` CLI.
 DONE, FAILED, UNAUTHENTICATED, UNAVAILABLE = 0, 1, 3, 6
 
-DIED = "the process ended without closing the run"
+UNCLOSED_ERROR = "the process ended without closing the run"
 
 
 def sync(spool: str) -> int:
@@ -113,7 +113,13 @@ def end_if_dead(folder: str) -> bool:
             if last is not None:
                 file.seek(0, os.SEEK_END)
                 # The last write is the best estimate of the end time.
-                record = {"s": last + 1, "k": "close", "status": "failed", "error": DIED, "ended_us": written_us}
+                record = {
+                    "s": last + 1,
+                    "k": "close",
+                    "status": "failed",
+                    "error": UNCLOSED_ERROR,
+                    "ended_us": written_us,
+                }
                 file.write(json.dumps(record, separators=(",", ":")).encode() + b"\n")
             file.flush()
             with open(marker, "wb"):

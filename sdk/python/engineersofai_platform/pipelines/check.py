@@ -8,13 +8,13 @@ from .._errors import PlatformError
 from .._starting import training_run
 from . import script
 from .caching.fingerprints import digest, fingerprint, shown
-from .values import Encoder, text_of
+from .values import Encoder, to_json
 
 # Must match `FINGERPRINT_TAG` in the coordinator.
 TAG = "data.fingerprint"
 
 
-def of_function(path: str, name: str) -> str:
+def hash_function_result(path: str, name: str) -> str:
     """The hash of what a function returns, such as a table's number of rows and time of last change."""
     module = script.as_main(path, [])
     script.define(module)
@@ -23,7 +23,7 @@ def of_function(path: str, name: str) -> str:
     value = getattr(module, name)()
     if value is None:
         raise PlatformError(f"{name} returns nothing; return a value that changes with the data")
-    return digest(text_of(_AsText(None).encode(value)))
+    return digest(to_json(_AsText(None).encode(value)))
 
 
 class _AsText(Encoder):
@@ -43,7 +43,7 @@ def main(address: str) -> None:
     """Takes the fingerprint of a path, a URL, or `FILE.py:FUNCTION`."""
     path, _, name = address.rpartition(":")
     with training_run(system_metrics_seconds=0) as run:
-        found = of_function(path, name) if path.endswith(".py") else fingerprint(address)
+        found = hash_function_result(path, name) if path.endswith(".py") else fingerprint(address)
         run.set_tags({TAG: found})
         print(f"{shown(address)} has the fingerprint {found}")
 

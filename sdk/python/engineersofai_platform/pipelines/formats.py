@@ -62,13 +62,13 @@ def _is_plain_table(value: Any) -> bool:
     return is_plain and importlib.util.find_spec("pyarrow") is not None
 
 
-def _of(module: str) -> Any:
+def _import(module: str) -> Any:
     return importlib.import_module(module)
 
 
 def _write_pandas(table: Any, path: str) -> None:
     """Raises unless the file reads back the same: which dtypes survive depends on the versions of both libraries."""
-    pandas = _of("pandas")
+    pandas = _import("pandas")
     table.to_parquet(path, engine="pyarrow")
     back = pandas.read_parquet(path)
     pandas.testing.assert_frame_equal(back, table, check_exact=True, check_index_type=True, check_column_type=True)
@@ -81,14 +81,14 @@ def _write_pandas(table: Any, path: str) -> None:
 
 
 def _write_arrow(table: Any, path: str) -> None:
-    _of("pyarrow.parquet").write_table(table, path)
-    if not _of("pyarrow.parquet").read_schema(path).equals(table.schema):
+    _import("pyarrow.parquet").write_table(table, path)
+    if not _import("pyarrow.parquet").read_schema(path).equals(table.schema):
         raise ValueError("Parquet changes the schema")
 
 
 def _write_polars(table: Any, path: str) -> None:
     table.write_parquet(path)
-    if _of("polars").read_parquet(path, n_rows=1).schema != table.schema:
+    if _import("polars").read_parquet(path, n_rows=1).schema != table.schema:
         raise ValueError("Parquet changes the schema")
 
 
@@ -109,12 +109,12 @@ def _read_xgboost(path: str, kind: Any) -> Any:
 
 
 def _read_torch(path: str, kind: Any) -> Any:
-    torch = _of("torch")
+    torch = _import("torch")
     return torch.load(path, map_location=None if torch.cuda.is_available() else "cpu", weights_only=False)
 
 
 def _read_keras(path: str, kind: Any) -> Any:
-    return _of("keras").saving.load_model(named(path, "model.keras"))
+    return _import("keras").saving.load_model(named(path, "model.keras"))
 
 
 def _write_pretrained(value: Any, path: str) -> None:
@@ -140,7 +140,7 @@ def _read_pretrained(path: str, kind: Any) -> Any:
     if "frozen" not in state:
         return kind.from_pretrained(folder, **state)
     # Before version 5 the default is float32, whatever was saved.
-    options = {"torch_dtype": "auto"} if _of("transformers").__version__.startswith("4.") else {}
+    options = {"torch_dtype": "auto"} if _import("transformers").__version__.startswith("4.") else {}
     model = kind.from_pretrained(folder, **options)
     for name, module in model.named_modules():
         module.training = name in state["training"]
@@ -170,28 +170,28 @@ FORMATS = {
         "parquet",
         _is_plain_table,
         _write_pandas,
-        lambda path, kind: _of("pandas").read_parquet(path),
+        lambda path, kind: _import("pandas").read_parquet(path),
         False,
     ),
     "polars": Format(
         "parquet",
         _is_exactly("polars", "DataFrame"),
         _write_polars,
-        lambda path, kind: _of("polars").read_parquet(path),
+        lambda path, kind: _import("polars").read_parquet(path),
         False,
     ),
     "arrow": Format(
         "parquet",
         _is_exactly("pyarrow", "Table"),
         _write_arrow,
-        lambda path, kind: _of("pyarrow.parquet").read_table(path),
+        lambda path, kind: _import("pyarrow.parquet").read_table(path),
         False,
     ),
     "numpy": Format(
         "npy",
         _is_exactly("numpy", "ndarray"),
-        lambda value, path: _of("numpy").save(path, value, allow_pickle=False),
-        lambda path, kind: _of("numpy").load(path),
+        lambda value, path: _import("numpy").save(path, value, allow_pickle=False),
+        lambda path, kind: _import("numpy").load(path),
         False,
     ),
     # Only read, for results of earlier versions: XGBoost's own format drops parameters such as `missing`.
@@ -201,14 +201,14 @@ FORMATS = {
         # The text has no validation scores, and no trees after the best iteration.
         lambda value: _is_exactly("lightgbm", "Booster")(value) and value.best_iteration <= 0 and not value.best_score,
         lambda value, path: value.save_model(path),
-        lambda path, kind: _of("lightgbm").Booster(model_file=path),
+        lambda path, kind: _import("lightgbm").Booster(model_file=path),
         False,
     ),
     "onnx": Format(
         "onnx",
         _is_exactly("onnx", "ModelProto"),
         lambda value, path: _write_bytes(value.SerializeToString(), path),
-        lambda path, kind: _of("onnx").load_from_string(_read_bytes(path, kind)),
+        lambda path, kind: _import("onnx").load_from_string(_read_bytes(path, kind)),
         False,
     ),
     "transformers": Format(
@@ -222,15 +222,15 @@ FORMATS = {
     "torch": Format(
         "pt",
         lambda value: _is("torch.nn", "Module")(value) or _is("torch", "Tensor")(value) or _is_state_dict(value),
-        lambda value, path: _of("torch").save(value, path),
+        lambda value, path: _import("torch").save(value, path),
         _read_torch,
         True,
     ),
     "joblib": Format(
         "joblib",
         _is("sklearn.base", "BaseEstimator"),
-        lambda value, path: _of("joblib").dump(value, path),
-        lambda path, kind: _of("joblib").load(path),
+        lambda value, path: _import("joblib").dump(value, path),
+        lambda path, kind: _import("joblib").load(path),
         True,
     ),
     "pickle": Format("pkl", lambda value: True, _write_pickle, _read_pickle, True),
@@ -267,21 +267,21 @@ def write(value: Any, folder: str) -> tuple[str, dict[str, str]]:
 def read(path: str, metadata: dict[str, Any]) -> Any:
     """Reads a value that `write` stored."""
     module, _, name = metadata.get("class", "").partition(":")
-    return FORMATS[metadata["format"]].read(path, getattr(_of(module), name) if module else None)
+    return FORMATS[metadata["format"]].read(path, getattr(_import(module), name) if module else None)
 
 
 def pack(folder: str, path: str) -> None:
     """Writes a folder as a reproducible tar file."""
     import tarfile
 
-    def plain(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+    def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         entry.mtime = entry.uid = entry.gid = 0
         entry.uname = entry.gname = ""
         entry.mode = 0o755 if entry.mode & 0o100 else 0o644
         return entry
 
     with tarfile.open(path, "w", dereference=True) as archive:
-        archive.add(folder, ".", filter=plain)
+        archive.add(folder, ".", filter=normalize)
 
 
 def _named_path(path: str, name: str) -> str:

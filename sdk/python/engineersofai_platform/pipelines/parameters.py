@@ -12,7 +12,7 @@ import re
 import typing
 
 from .._errors import PlatformError, notify
-from .values import Decoder, Encoder, text_of
+from .values import Decoder, Encoder, to_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -93,9 +93,9 @@ def unparse(value: Any, parameter: inspect.Parameter) -> str:
     """A text that `parse` reads as exactly this value."""
     expression = Encoder(None).encode(value)
     with contextlib.suppress(PlatformError):
-        if type(parse(text_of(expression), parameter)) is type(value):
-            return text_of(expression)
-    return text_of({"$part": [expression, None]})
+        if type(parse(to_json(expression), parameter)) is type(value):
+            return to_json(expression)
+    return to_json({"$part": [expression, None]})
 
 
 class CommandLine:

@@ -13,7 +13,7 @@ from . import script, variables
 from .caching import code, fingerprints
 from .caching.states import INPUTS
 from .step import GLOBALS
-from .values import Encoder, text_of
+from .values import Encoder, to_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -77,9 +77,9 @@ def _may_be_stored(value: Any) -> bool:
 class Requests:
     """Builds the requests for one `map`. Shared arguments are encoded and fingerprinted once."""
 
-    def __init__(self, step: Step, of_code: code.Code, packages: str, connection: Connection) -> None:
+    def __init__(self, step: Step, step_code: code.Code, packages: str, connection: Connection) -> None:
         self._step = step
-        self._code = of_code
+        self._code = step_code
         self._packages = packages
         self._connection = connection
         self._signature = inspect.signature(step.function)
@@ -111,15 +111,15 @@ class Requests:
         if self._globals:
             expressions[GLOBALS] = [item.expression for item in self._globals]
         inputs = [*arguments.values(), *self._globals]
-        call = text_of(expressions)
+        call = to_json(expressions)
         files = {sha256: size for item in inputs for sha256, size in item.files.items()}
         data = {address: found for item in arguments.values() for address, found in item.data.items()}
         devices = [step.resources.get(name) for name in _IN_KEY]
-        key = fingerprints.digest(self._code.hash, self._packages, devices, call, text_of(sorted(data.items())))
+        key = fingerprints.digest(self._code.hash, self._packages, devices, call, to_json(sorted(data.items())))
         # A global variable may hold a credential, which must not appear in the command of a run.
         if len(call) > MAX_INLINE_CALL_BYTES or self._globals:
             sha256, size = self._connection.upload_document({"value": expressions})
-            call, files[sha256] = text_of({"$file": sha256}), size
+            call, files[sha256] = to_json({"$file": sha256}), size
         sources = [*data.items(), *self._code.files.items()][:MAX_SOURCES]
         request = {
             "function": step.name,

@@ -36,7 +36,7 @@ class ResultEncoder(Encoder):
 
     def __init__(self, folder: str, started: float) -> None:
         super().__init__(folder)
-        self._began = started - _CLOCK_LAG_SECONDS
+        self._started = started - _CLOCK_LAG_SECONDS
         # Whether the result contains a path or URL whose content may change.
         self.names_data = False
 
@@ -57,7 +57,7 @@ class ResultEncoder(Encoder):
 
         real = os.path.realpath(path)
         folders = (os.path.realpath(folder) + os.sep for folder in (script.ROOT, tempfile.gettempdir()))
-        return real.startswith(tuple(folders)) and os.stat(real).st_ctime >= self._began
+        return real.startswith(tuple(folders)) and os.stat(real).st_ctime >= self._started
 
     def _content(self, path: str, kind: str) -> Any:
         metadata = {"name": os.path.basename(os.path.abspath(path)), "as": kind}

@@ -26,7 +26,7 @@ _SCALARS = (type(None), bool, int, float, str)
 _SEQUENCES: dict[type, str] = {list: "", tuple: "$tuple", set: "$set", frozenset: "$frozenset"}
 
 
-def text_of(expression: Any) -> str:
+def to_json(expression: Any) -> str:
     """Encodes compact JSON."""
     return json.dumps(expression, separators=(",", ":"))
 
@@ -70,7 +70,7 @@ class Encoder:
         if kind in _SEQUENCES:
             items = [self._encode(item) for item in value]
             if kind in (set, frozenset):
-                items.sort(key=text_of)
+                items.sort(key=to_json)
             return {_SEQUENCES[kind]: items} if _SEQUENCES[kind] else items
         if kind is dict:
             if all(type(key) is str and not key.startswith("$") for key in value):
@@ -122,7 +122,7 @@ class Encoder:
         import hashlib
 
         assert self.folder is not None
-        content = text_of(document).encode()
+        content = to_json(document).encode()
         sha256 = hashlib.sha256(content).hexdigest()
         os.makedirs(self.folder, mode=0o700, exist_ok=True)
         # Another thread may be reading an equal document.

@@ -56,7 +56,7 @@ def _all() -> Iterator[tuple[Name, Any]]:
     for module, namespace in script.namespaces():
         file = str(namespace.get("__file__"))
         is_own = file.startswith(script.ROOT + os.sep) and "-packages/" not in file
-        if not is_own or namespace.get("__name__") != module or module.startswith(bundling.OWN):
+        if not is_own or namespace.get("__name__") != module or module.startswith(bundling.SDK_PACKAGE):
             continue
         for name, value in list(namespace.items()):
             if not name.startswith("__"):
@@ -102,7 +102,7 @@ def _script(*functions: str) -> tuple[set[str], set[str], set[str]]:
 
 def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
     """Each variable that the step's process would not have: its name, whether it was modified in place, its value."""
-    if baseline is None or step.function.__module__.startswith(bundling.OWN):
+    if baseline is None or step.function.__module__.startswith(bundling.SDK_PACKAGE):
         return
     used, literals, modified = _script(step.name, sources.ANY_NAME)
     modules = {module for module, _, _ in baseline}

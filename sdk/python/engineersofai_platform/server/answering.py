@@ -32,7 +32,7 @@ class Predictor:
         embed: Optional[Predict] = None,
         token_limit: Optional[TokenLimit] = None,
         classes: Any = None,
-        language: Optional[TextGenerator] = None,
+        generator: Optional[TextGenerator] = None,
         hint: Optional[str] = None,
         validates_input: bool = False,
     ) -> None:
@@ -55,7 +55,7 @@ class Predictor:
         # The classes of a classifier whose `model` has no `classes_`.
         self.classes = classes
         # Set for models that generate text.
-        self.language = language
+        self.generator = generator
         # Whether a `ValueError` from the model means invalid input, such as an unknown category or a missing value.
         self.validates_input = validates_input
         # Whether the model converts all numeric columns to floats.
@@ -86,7 +86,7 @@ def method_of(model: Any) -> Predict:
     )
 
 
-def of_object(model: Any) -> Predictor:
+def wrap_object(model: Any) -> Predictor:
     """Wraps a scikit-learn model or a custom object."""
     forests.optimize(model)
     return Predictor(

@@ -150,25 +150,25 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         notify(f"error: {error}")
         sys.exit(1)
     address = f"unix:{args.socket}" if args.socket else f"http://{args.host}:{args.port}"
-    serving = Service(args.concurrency, args.largest_body_mib << 20, args.drift_seconds)
+    service = Service(args.concurrency, args.largest_body_mib << 20, args.drift_seconds)
 
     class Server(uvicorn.Server):
         """Drains on the first signal before closing the listener. A second signal exits at once."""
 
         def handle_exit(self, sig: int, frame: object) -> None:
-            if serving.is_draining or args.drain_seconds <= 0:
-                self.force_exit = serving.is_draining
-                serving.is_draining = True
+            if service.is_draining or args.drain_seconds <= 0:
+                self.force_exit = service.is_draining
+                service.is_draining = True
                 self.should_exit = True
                 return
-            serving.is_draining = True
+            service.is_draining = True
             timer = threading.Timer(args.drain_seconds, lambda: setattr(self, "should_exit", True))
             timer.daemon = True
             timer.start()
 
     server = Server(
         uvicorn.Config(
-            application(serving),
+            application(service),
             host=args.host,
             port=args.port,
             log_level="warning",
@@ -178,7 +178,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     )
 
     def give_up(seconds: float) -> None:
-        serving.failure = f"the model was not ready within {seconds:g} s"
+        service.failure = f"the model was not ready within {seconds:g} s"
         faulthandler.dump_traceback()
         server.should_exit = True
 
@@ -193,26 +193,26 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
             deadline.start()
             # A Python timer cannot fire while native code holds the GIL.
             faulthandler.dump_traceback_later(seconds + 5, exit=True)
-            serving.serve(load_model(args.model_path))
+            service.serve(load_model(args.model_path))
             deadline.cancel()
             faulthandler.cancel_dump_traceback_later()
-            notify(f"{serving.title()} is ready on {address}")
+            notify(f"{service.title()} is ready on {address}")
         except PlatformError as error:
-            serving.failure = str(error)
+            service.failure = str(error)
         except BaseException as error:  # model code may raise anything, including SystemExit
-            serving.failure = f"the model cannot be loaded: {type(error).__name__}: {error}"
-        if serving.failure is not None:
+            service.failure = f"the model cannot be loaded: {type(error).__name__}: {error}"
+        if service.failure is not None:
             server.should_exit = True
 
     # Load in the background, so that liveness checks pass while a large model loads.
     threading.Thread(target=load, name="load", daemon=True).start()
     server.run(None if listener is None else [listener])
-    if serving.failure is not None:
-        notify("error: " + serving.failure)
-    if serving.watch is not None:
-        serving.watch.close()
-    serving.recording.close()
+    if service.failure is not None:
+        notify("error: " + service.failure)
+    if service.watch is not None:
+        service.watch.close()
+    service.recording.close()
     sys.stdout.flush()
     sys.stderr.flush()
     # A normal exit would wait for abandoned predictions, which may never finish.
-    os._exit(0 if serving.failure is None and server.started else 1)
+    os._exit(0 if service.failure is None and server.started else 1)

@@ -96,15 +96,15 @@ def model_of(manifest: dict[str, Any], folder: str) -> Model:
     return Model(manifest, load_predictor(manifest, folder), example, reference)
 
 
-def form_of(manifest: dict[str, Any]) -> str:
+def format_of(manifest: dict[str, Any]) -> str:
     """Returns the model's key in `LOADERS`."""
     form = str(manifest.get("format"))
-    return _form_of_files(manifest) if form == "files" else form
+    return _infer_format(manifest) if form == "files" else form
 
 
 def load_predictor(manifest: dict[str, Any], folder: str) -> Predictor:
     """Runs the loader for the model's format. The bundled code must already be importable."""
-    form = form_of(manifest)
+    form = format_of(manifest)
     loader = LOADERS.get(form)
     if loader is None:
         raise PlatformError(
@@ -154,7 +154,7 @@ def _imported_example(path: str) -> Any:
         return None
 
 
-def _form_of_files(manifest: dict[str, Any]) -> str:
+def _infer_format(manifest: dict[str, Any]) -> str:
     """Infers the format of a model that was registered by path, from its framework and file extension."""
     name = str(manifest.get("path") or "")
     extension = os.path.splitext(name)[1].lower()

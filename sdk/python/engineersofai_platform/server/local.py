@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from .._errors import PlatformError, notify
-from .._models.signatures import describe, is_table, plain
+from .._models.signatures import describe, is_table, to_jsonable
 from .model import PREDICTIONS, PROBABILITIES, Model
 from .schema import columns
 from .schema.inputs import ROWS, Inputs, InvalidRequest, require_unique, rows_of
@@ -78,7 +78,7 @@ class LocalModel:
     def _in_training_order(self, table: Any) -> Any:
         """The array of a table, for a signature without column names. The estimator may still know them."""
         model = self._model.predictor.model
-        names = plain(getattr(model, "feature_names_in_", None))
+        names = to_jsonable(getattr(model, "feature_names_in_", None))
         if names and not set(names).isdisjoint(table.columns):
             known = [columns.Column({"name": name, "dtype": "object"}) for name in names]
             table = table[_labels(table, known)]
@@ -128,7 +128,7 @@ def _convert(given: Any, input_schema: Inputs) -> Any:
         if all(hasattr(item, "dtype") for item in values):
             return {name: _convert(item, field) for (name, field), item in zip(input_schema.fields.items(), values)}
     if is_table(given):
-        rows = [list(row) for row in zip(*(plain(given[name].to_list()) for name in given.columns))]
+        rows = [list(row) for row in zip(*(to_jsonable(given[name].to_list()) for name in given.columns))]
         is_unnamed = (input_schema.described.get("items") or {}).get("kind") == "list"
         given = rows if is_unnamed else {"columns": list(given.columns), "data": rows}
     elif isinstance(given, Mapping) and not _is_request(given, input_schema):
@@ -139,7 +139,7 @@ def _convert(given: Any, input_schema: Inputs) -> Any:
             return input_schema.build([input_schema.read(list(given))])
         except InvalidRequest:
             pass
-    return input_schema.build([input_schema.read(rows_of(plain(given), input_schema))])
+    return input_schema.build([input_schema.read(rows_of(to_jsonable(given), input_schema))])
 
 
 def _tensor(given: Any, input_schema: Inputs) -> Any:
@@ -150,7 +150,7 @@ def _tensor(given: Any, input_schema: Inputs) -> Any:
     if describe(given) == input_schema.described:
         return given
     is_numeric = hasattr(given, "flat") and given.dtype.kind in "iufb"
-    return input_schema.read(given if is_numeric else plain(given))
+    return input_schema.read(given if is_numeric else to_jsonable(given))
 
 
 def _labels(table: Any, wanted: list[columns.Column]) -> list[Any]:
@@ -194,7 +194,7 @@ def _has_type(values: Any, column: columns.Column) -> bool:
     if column.dtype == "object" or str(values.dtype) != column.dtype or column.format and column.family == "text":
         return False
     # Models know a category by its position in the list.
-    return column.categories is None or plain(values.dtype.categories) == column.categories
+    return column.categories is None or to_jsonable(values.dtype.categories) == column.categories
 
 
 def _is_cast(dtype: str, column: columns.Column) -> bool:
@@ -203,6 +203,6 @@ def _is_cast(dtype: str, column: columns.Column) -> bool:
 
 
 def _cell(value: Any, column: columns.Column) -> Any:
-    converted = plain(value)
+    converted = to_jsonable(value)
     keeps_objects = column.dtype == "object" and column.holds == "anything"
     return value if keeps_objects and converted is not None else converted

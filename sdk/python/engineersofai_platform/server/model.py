@@ -6,7 +6,7 @@ import os
 
 from .._errors import notify
 from .._models import introspection
-from .._models.signatures import describe, plain
+from .._models.signatures import describe, to_jsonable
 from .answering import Predictor
 from .schema import media
 from .schema.inputs import Inputs, InvalidRequest, example_body, rows_of
@@ -35,7 +35,7 @@ class Model:
         self.outputs: Optional[dict[str, Any]] = signature.get("outputs")
         # The classes in the order of their probabilities.
         classes = getattr(predictor.model, "classes_", manifest.get("classes") or predictor.classes)
-        self.classes: Any = plain(classes) if classes is not None else None
+        self.classes: Any = to_jsonable(classes) if classes is not None else None
         self.predictor = predictor
         self.predict = predictor.predict
         # The registered example as JSON, or else synthetic rows that the model accepted during warm-up.
@@ -88,14 +88,14 @@ class Model:
     def warm_up(self) -> None:
         """Runs a first prediction, and determines whether requests can be batched."""
         self._try_example()
-        language = self.predictor.language
-        if language is not None:
-            language.probe_batching()
+        generator = self.predictor.generator
+        if generator is not None:
+            generator.probe_batching()
         if self.example is None or self.input_schema.is_single:
             return
-        if language is not None and self.predictor.set_batch_size is not None:
+        if generator is not None and self.predictor.set_batch_size is not None:
             # Sampling is random, so comparing two outputs would prove nothing.
-            self.max_batch_rows = language.max_batch_size(rows_of(example_body(self.example)))
+            self.max_batch_rows = generator.max_batch_size(rows_of(example_body(self.example)))
             self.predictor.set_batch_size(self.max_batch_rows)
         elif self.predictor.is_batch_invariant:
             self.max_batch_rows = MAX_ROWS
@@ -114,8 +114,8 @@ class Model:
             parts = [self.input_schema.read([row]) for row in rows]
             if len({str(self.input_schema.shape_of(part)) for part in parts}) > 1:
                 return False
-            together = plain(self.predict_batch(parts)[PREDICTIONS])
-            alone = [plain(self.predict_batch([part])[PREDICTIONS])[0] for part in parts]
+            together = to_jsonable(self.predict_batch(parts)[PREDICTIONS])
+            alone = [to_jsonable(self.predict_batch([part])[PREDICTIONS])[0] for part in parts]
         except Exception:  # some models take only one row, or return a scalar
             return False
         # The probe proves nothing if different rows get the same prediction.
@@ -166,7 +166,7 @@ class Model:
     def _infer_outputs(self, result_for: Any) -> None:
         """Infers the output signature from a prediction, unless one was registered."""
         if self.outputs is None:
-            self.outputs = describe(result_for if hasattr(result_for, "dtype") else plain(result_for))
+            self.outputs = describe(result_for if hasattr(result_for, "dtype") else to_jsonable(result_for))
 
     def _candidates(self) -> Any:
         if self.inputs is not None:

@@ -25,7 +25,7 @@ class Sums:
         self.gate.wait()
         self.calls.append(len(rows))
         if (rows < 0).any():
-            raise ValueError("below nought")
+            raise ValueError("below zero")
         return rows.sum(axis=1)
 
 
@@ -50,7 +50,7 @@ def request_all(sums, requests, **options):
 
         async def request(rows):
             return await calls.predict(
-                model.input_schema.read(rows), len(rows), lambda message: message[PREDICTIONS].tolist()
+                model.input_schema.read(rows), len(rows), lambda outputs: outputs[PREDICTIONS].tolist()
             )
 
         first = asyncio.ensure_future(request(requests[0]))
@@ -83,7 +83,7 @@ def test_disconnected_request_never_reaches_the_model(monkeypatch):
         def request(rows, wait_for_disconnect):
             part = model.input_schema.read(rows)
             requested = calls.predict(
-                part, len(rows), lambda message: message[PREDICTIONS].tolist(), wait_for_disconnect=wait_for_disconnect
+                part, len(rows), lambda outputs: outputs[PREDICTIONS].tolist(), wait_for_disconnect=wait_for_disconnect
             )
             return asyncio.ensure_future(requested)
 
@@ -127,17 +127,17 @@ def test_model_that_is_not_batch_invariant_is_called_per_request():
 def test_stalled_model_rejects_requests_but_busy_model_does_not():
     from engineersofai_platform.server.api.service import STALL_MIN_REQUESTS, Service, Unavailable
 
-    serving = Service(concurrency=1, max_body_bytes=1, drift_seconds=0)
-    serving.serve(model_of(lambda rows: rows, [[1.0]]))
-    serving.in_flight = STALL_MIN_REQUESTS + 1
-    assert serving.ready() is serving.model
-    serving.calls.ended -= 60
+    service = Service(concurrency=1, max_body_bytes=1, drift_seconds=0)
+    service.serve(model_of(lambda rows: rows, [[1.0]]))
+    service.in_flight = STALL_MIN_REQUESTS + 1
+    assert service.ready() is service.model
+    service.batcher.last_progress -= 60
     with pytest.raises(
         Unavailable, match=f"{STALL_MIN_REQUESTS + 1} requests are queued, and none has completed for 60 s"
     ):
-        serving.ready()
-    serving.in_flight = 1
-    assert serving.ready() is serving.model, "a long answer may be all that it has to do"
+        service.ready()
+    service.in_flight = 1
+    assert service.ready() is service.model, "a long answer may be all that it has to do"
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from engineersofai_platform import PlatformError
 from engineersofai_platform._models import drift_reference
 from engineersofai_platform.server.monitoring import drift, drift_monitor
 
-CHANCE = random.Random(5)
-NUMBERS = [CHANCE.gauss(50, 10) for _ in range(20_000)]
+RNG = random.Random(5)
+NUMBERS = [RNG.gauss(50, 10) for _ in range(20_000)]
 
 
 def column(values):
@@ -122,7 +122,7 @@ def test_statistic_depends_on_sample_size_and_change_is_described():
 
 def test_sampling_noise_is_not_reported_as_drift():
     described = column(NUMBERS)
-    indices = [drift.compare(described, CHANCE.sample(NUMBERS, 200)).index for _ in range(200)]
+    indices = [drift.compare(described, RNG.sample(NUMBERS, 200)).index for _ in range(200)]
     assert max(indices) < drift.PSI_DRIFT
 
 

@@ -51,11 +51,11 @@ class Url:
 
     def __init__(self, folder, model=None):
         self.folder = str(folder)
-        self.serving = Service(concurrency=1, max_body_bytes=1 << 24, drift_seconds=0)
-        self.serving.serve(model or loading.load(str(folder)))
+        self.service = Service(concurrency=1, max_body_bytes=1 << 24, drift_seconds=0)
+        self.service.serve(model or loading.load(str(folder)))
         self.socket = socket.socket()
         self.socket.bind(("127.0.0.1", 0))
-        settings = uvicorn.Config(application(self.serving), log_level="warning", timeout_graceful_shutdown=1)
+        settings = uvicorn.Config(application(self.service), log_level="warning", timeout_graceful_shutdown=1)
         self.server = uvicorn.Server(settings)
         self.thread = threading.Thread(target=self.server.run, args=([self.socket],), daemon=True)
         self.thread.start()
@@ -67,10 +67,10 @@ class Url:
         connection = http.client.HTTPConnection(*self.socket.getsockname(), timeout=120)
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         connection.request(method, path, content)
-        answer = connection.getresponse()
-        response = json.loads(answer.read())
+        reply = connection.getresponse()
+        response = json.loads(reply.read())
         connection.close()
-        return answer.status, response
+        return reply.status, response
 
     def loaded(self):
         """The same files, as `load_model` loads them after the download."""
@@ -714,11 +714,11 @@ def test_served_predictions_match_direct_predictions(serve, name):
     _, make = KINDS[name]
     model, rows, wanted, *options = make()
     url = serve(model, **(options[0] if options else {}))
-    assert url.serving.model.warm_up_error is None
-    status, answer = url.request(rows)
-    assert status == 200, answer
-    wanted = signatures.plain(wanted)
-    assert approx_equal(answer["predictions"], wanted), f"{answer['predictions']} instead of {wanted}"
+    assert url.service.model.warm_up_error is None
+    status, reply = url.request(rows)
+    assert status == 200, reply
+    wanted = signatures.to_jsonable(wanted)
+    assert approx_equal(reply["predictions"], wanted), f"{reply['predictions']} instead of {wanted}"
     assert_load_model_agrees(url, rows, random.Random(name))
     # The server's own example must work too.
     status, response = url.request(b"", "/example")
@@ -734,7 +734,7 @@ def test_served_predictions_match_direct_predictions(serve, name):
     named = [(item["name"], item["datatype"]) for item in described["outputs"] if item["name"] != "predict_proba"]
     assert [(item["name"], item["datatype"]) for item in response["outputs"]] == named
     values = [read(value) for output in response["outputs"] for value in output["data"]]
-    assert approx_equal(flat(values), flat(answer["predictions"])), response["outputs"]
+    assert approx_equal(flat(values), flat(reply["predictions"])), response["outputs"]
 
 
 def tensors_of(rows, url):

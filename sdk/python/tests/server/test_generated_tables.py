@@ -16,7 +16,7 @@ from test_frameworks import KINDS, serve  # noqa: F401
 
 from engineersofai_platform import model
 from engineersofai_platform._models import drift_reference
-from engineersofai_platform._models.signatures import plain
+from engineersofai_platform._models.signatures import to_jsonable
 from engineersofai_platform.server import loading
 from engineersofai_platform.server.monitoring import drift, drift_monitor
 from engineersofai_platform.server.monitoring.drift_columns import MonitoredColumn
@@ -65,7 +65,7 @@ def test_load_model_and_the_url_give_the_model_the_same_table(serve, seed):  # n
     table = random_table(seed, 20)
     url = serve(Echo(), example=table)
     shuffled = table.sample(frac=1, axis=1, random_state=seed).sample(frac=1, random_state=seed)
-    rows = plain(shuffled.to_dict("records"))
+    rows = to_jsonable(shuffled.to_dict("records"))
     wanted, loaded = url.request(rows)[1]["predictions"], url.loaded()
     recoded = shuffled.assign(size=shuffled["size"].astype(str).astype("category"), target=1)
     for given in (shuffled, recoded, shuffled.astype(object), pandas.DataFrame(rows), shuffled.to_dict("records")):
@@ -126,14 +126,14 @@ def test_training_rows_do_not_drift_in_any_notation(tmp_path, seed):
     served = loading.load(str(registered(tmp_path, Doubled(), **options)))
     typed = table.assign(**{name: table[name].astype(float).round(2) for name in ("half", "single", "price", "code")})
     for body in (
-        plain(table.to_dict("records")),
+        to_jsonable(table.to_dict("records")),
         json.loads(table.to_json(orient="split", date_format="iso")),
         json.loads(typed.to_json(orient="values", date_format="iso")),
     ):
         found = psi_by_column(served, body)
         assert found == pytest.approx(dict.fromkeys([*table, "answer thirds", "answer single"], 0), abs=0.01)
     shifted = table.assign(single=table["single"] + 7, code=table["code"] + 1, shop=SHOPS[seed])
-    found = psi_by_column(served, plain(shifted.to_dict("records")))
+    found = psi_by_column(served, to_jsonable(shifted.to_dict("records")))
     assert {name for name in found if found[name] > drift.PSI_DRIFT} == {"single", "code", "shop", "answer single"}
 
 
@@ -164,5 +164,5 @@ def test_rare_categories_are_monitored_without_being_stored(skew):
 
 
 def test_new_dates_are_not_drift():
-    days = plain(pandas.Series(pandas.date_range("2025-01-01", periods=200)))
+    days = to_jsonable(pandas.Series(pandas.date_range("2025-01-01", periods=200)))
     assert not drift_reference.is_monitored(drift_reference.column("day", days * 10))

@@ -208,16 +208,16 @@ def test_nan_is_encoded_as_null_and_infinity_as_text():
         (numpy.array([1.5, 2.0]), [1.5, 2.0]),
         (numpy.float32(1.5), 1.5),
     ]:
-        assert signatures.plain(given) == wanted
+        assert signatures.to_jsonable(given) == wanted
 
 
 def test_iterators_are_encoded_as_lists():
-    assert signatures.plain(2 * n for n in (1, 2)) == [2, 4] and signatures.plain(range(2)) == [0, 1]
+    assert signatures.to_jsonable(2 * n for n in (1, 2)) == [2, 4] and signatures.to_jsonable(range(2)) == [0, 1]
     assert signatures.describe(n for n in (1, 2)) == signatures.describe([1, 2])
 
 
 def test_dates_are_encoded_as_text():
     days = numpy.array(["2009-05-01", "NaT"], dtype="datetime64[ns]")
-    assert signatures.plain(days) == ["2009-05-01T00:00:00.000000000", None]
-    assert signatures.plain(pandas.Series(days)) == ["2009-05-01 00:00:00", None]
-    assert dates.iso(signatures.plain(days)[0], False).startswith("2009-05-01T00:00:00")
+    assert signatures.to_jsonable(days) == ["2009-05-01T00:00:00.000000000", None]
+    assert signatures.to_jsonable(pandas.Series(days)) == ["2009-05-01 00:00:00", None]
+    assert dates.iso(signatures.to_jsonable(days)[0], False).startswith("2009-05-01T00:00:00")

@@ -83,7 +83,7 @@ def url(monkeypatch):
     def embed(texts):
         return numpy.array([[len(text), 0.5] for text in texts])
 
-    predictor = Predictor(embed, candidates=[(TEXTS, ["a"])], embed=embed, language=FakeGenerator("schöne neue Welt"))
+    predictor = Predictor(embed, candidates=[(TEXTS, ["a"])], embed=embed, generator=FakeGenerator("schöne neue Welt"))
     predictor.token_limit = TokenLimit(ByteTokenizer(), 64)
     made = Url(None, Model({}, predictor, None))
     yield made
@@ -145,9 +145,9 @@ def test_completion_honours_stops_and_limits_with_and_without_streaming(url, bod
 def streamed(url, path, body):
     connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
     connection.request("POST", path, json.dumps({**body, "stream": True}))
-    answer = connection.getresponse()
-    assert answer.headers["content-type"].startswith("text/event-stream")
-    *events, end, _ = answer.read().decode().split("\n\n")
+    response = connection.getresponse()
+    assert response.headers["content-type"].startswith("text/event-stream")
+    *events, end, _ = response.read().decode().split("\n\n")
     assert end == "data: [DONE]"
     return [json.loads(event.partition("data: ")[2]) for event in events]
 
@@ -166,19 +166,19 @@ def test_model_lookup_and_stream_keep_alive(url, monkeypatch):
     assert url.request(b"", "/v1/models/churn", "GET")[1]["id"] == "churn"
     assert url.request(b"", "/v1/models/gpt", "GET")[0] == 404
     monkeypatch.setattr(openai, "KEEP_ALIVE_SECONDS", 0.01)
-    generator = url.serving.model.predictor.language
+    generator = url.service.model.predictor.generator
     generator.gate.clear()
     connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
     connection.request("POST", "/v1/completions", json.dumps({"prompt": "o", "stream": True}))
-    answer = connection.getresponse()
+    response = connection.getresponse()
     # The keep-alive arrives before the first token.
-    assert answer.readline() == b": still writing\n"
+    assert response.readline() == b": still writing\n"
     generator.gate.set()
-    assert answer.read().endswith(b"data: [DONE]\n\n")
+    assert response.read().endswith(b"data: [DONE]\n\n")
 
 
 def test_generation_stops_when_the_client_disconnects(url):
-    generator = url.serving.model.predictor.language
+    generator = url.service.model.predictor.generator
     generator.gate.clear()
     connection = http.client.HTTPConnection(*url.socket.getsockname(), timeout=60)
     connection.request("POST", "/v1/completions", json.dumps({"prompt": "o", "max_tokens": 60}))
@@ -194,7 +194,7 @@ def test_generation_stops_when_the_client_disconnects(url):
 
 def request_during_generation(url, monkeypatch, bodies):
     """Returns the responses, and the requests' token limits in order of completion."""
-    generator, calls, order = url.serving.model.predictor.language, url.serving.calls, []
+    generator, calls, order = url.service.model.predictor.generator, url.service.batcher, []
     monkeypatch.setattr(generation, "DECODE_TO_PREFILL_RATIO", 0)
     complete = calls._complete
     monkeypatch.setattr(calls, "_complete", lambda item: (order.append(item[0].part[0].max_tokens), complete(item)))
@@ -207,7 +207,7 @@ def request_during_generation(url, monkeypatch, bodies):
             while len(calls._waiting) < index:
                 time.sleep(0.001)
         generator.gate.set()
-        return [answer.result()[1] for answer in answers], order
+        return [response.result()[1] for response in answers], order
 
 
 def test_requests_join_a_running_batch_and_finish_independently(url, monkeypatch):
@@ -215,11 +215,11 @@ def test_requests_join_a_running_batch_and_finish_independently(url, monkeypatch
     bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
     bodies += [{"prompt": "o", "max_tokens": 7, "temperature": 0}, {"prompt": "o", "max_tokens": 2}]
     answers, order = request_during_generation(url, monkeypatch, bodies)
-    response = [answer["choices"][0] for answer in answers]
+    response = [reply["choices"][0] for reply in answers]
     assert [item["text"] for item in response] == ["schöne neue Welt", "schö", "sch", "schöne", "sc"]
     assert [item["finish_reason"] for item in response] == ["stop", "length", "length", "length", "length"]
     assert order == [3, 5, 18, 7, 2]
-    assert url.serving.model.predictor.language.calls == [1, 3, 1, 1]
+    assert url.service.model.predictor.generator.calls == [1, 3, 1, 1]
 
 
 def test_bad_prompt_fails_only_its_own_request(url, monkeypatch):
@@ -230,7 +230,7 @@ def test_bad_prompt_fails_only_its_own_request(url, monkeypatch):
 
 
 def test_min_new_tokens_disables_continuous_batching(url, monkeypatch):
-    generator = url.serving.model.predictor.language
+    generator = url.service.model.predictor.generator
     generator._config.min_new_tokens = 2
     bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
     _, order = request_during_generation(url, monkeypatch, bodies)
@@ -288,7 +288,7 @@ def test_served_completion_matches_the_transformers_pipeline(serve):  # noqa: F8
         # use: it is also passed to `generate`, which rejects it.
         pipeline._preprocess_params["add_special_tokens"] = True
         wanted = [pipeline(prompt)]
-    assert url.serving.model.max_batch_rows > 1
+    assert url.service.model.max_batch_rows > 1
     status, response = url.request({"prompt": prompt, "max_tokens": 4, "temperature": 0}, "/v1/completions")
     assert status == 200, response
     # From Transformers 5 on, the pipeline drops the space between prompt and output.
@@ -299,7 +299,7 @@ def test_served_completion_matches_the_transformers_pipeline(serve):  # noqa: F8
 @pytest.mark.system
 def test_joining_a_batch_does_not_change_generated_text(serve, monkeypatch):  # noqa: F811
     pipeline, (prompt, *_), _ = KINDS["transformers_generator"][1]()
-    network = serve(pipeline).serving.model.predictor.language
+    network = serve(pipeline).service.model.predictor.generator
     monkeypatch.setattr(generation, "DECODE_TO_PREFILL_RATIO", 0)
 
     def texts():
@@ -308,11 +308,11 @@ def test_joining_a_batch_does_not_change_generated_text(serve, monkeypatch):  # 
 
     alone, (first, late) = texts(), texts()
     for text in alone:
-        network.write([text], generation.GREEDY, lambda going: [], lambda: None)
+        network.write([text], generation.GREEDY, lambda active: [], lambda: None)
     steps = []
 
-    def more(going):
-        return [late] if going == [first] and len(first.tokens) == 2 else []
+    def more(active):
+        return [late] if active == [first] and len(first.tokens) == 2 else []
 
     network.write([first], generation.GREEDY, more, lambda: steps.append((len(first.tokens), len(late.tokens))))
     assert (3, 1) in steps

@@ -332,7 +332,7 @@ class Doubles:
 
     def predict(self, rows):
         if rows[0][0] < 0:
-            raise ValueError("no number below nought")
+            raise ValueError("no number below zero")
         time.sleep(float(rows[0][0]) / 1000)
         return [FACTORS[0] * row[0] for row in rows]
 
@@ -366,7 +366,7 @@ def test_a_class_of_the_training_script_is_found_without_training_again(doubles)
     assert server.request("/predict", [[3], [4]])[1]["predictions"] == [6, 8]
     status, response, _ = server.request("/predict", [[-1]])
     assert status == 500
-    assert response["error"] == "the model failed on this input: ValueError: no number below nought"
+    assert response["error"] == "the model failed on this input: ValueError: no number below zero"
     assert server.request("/predict", [[5]])[1]["predictions"] == [10], "it goes on"
     server.process.terminate()
     assert server.end()[0] == 0
@@ -452,7 +452,7 @@ def test_model_that_fails_on_its_example_never_becomes_ready(doubles):
     (doubles / "example.json").write_text("[[-1]]")
     code, output = Server(doubles).end()
     assert code == 1
-    assert "the model cannot be loaded: ValueError: no number below nought" in output
+    assert "the model cannot be loaded: ValueError: no number below zero" in output
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from ..._errors import PlatformError
 from ..._models import bundling
 from .. import script
 from ..definitions import PipelineDefinition, Step
-from ..values import Encoder, text_of
+from ..values import Encoder, to_json
 from . import states
 from .fingerprints import digest, fingerprint, names_data
 
@@ -64,7 +64,7 @@ class Code:
         if is_record and not isinstance(value, type):
             value = getattr(value, "__dict__", None)
         try:
-            self._parts.append(text_of(Encoder(None).encode(value)))
+            self._parts.append(to_json(Encoder(None).encode(value)))
         except PlatformError:
             # Functions, classes and modules are covered by the hash of their source.
             pass

@@ -141,14 +141,14 @@ def _temporary_folder() -> str:
     return os.path.abspath(os.environ.get("TMPDIR") or "/tmp")
 
 
-def _is_of_run(path: str) -> bool:
+def _is_run_folder(path: str) -> bool:
     """Whether `path` is or contains a per-run folder: the project, the temporary folder or the home."""
     return any(is_within(own, path) for own in (script.ROOT, _temporary_folder(), os.path.expanduser("~")))
 
 
 def _files(trace: Trace) -> Iterator[tuple[tuple[str, str], str]]:
     for (kind, path), state in list(trace.files.items()):
-        if is_within(path, states.INPUTS) or kind != LISTING and _is_of_run(path):
+        if is_within(path, states.INPUTS) or kind != LISTING and _is_run_folder(path):
             continue
         if path in trace.written and (kind == STATUS or not state):
             # A result often names such a file, and another run may have overwritten it since.
@@ -170,9 +170,9 @@ def _named_paths(trace: Trace, texts: Iterable[str]) -> set[str]:
         for match in glob.glob(re.sub(r"\{[^}]*\}?|%\w+", "*", os.path.expanduser(candidate))):
             # A later file may match the pattern, too.
             fixed = re.split(r"/[^/]*[*?\[{%]", os.path.expanduser(candidate))[0]
-            paths.add(trace.locate(match if _is_of_run(fixed or "/") else fixed))
+            paths.add(trace.locate(match if _is_run_folder(fixed or "/") else fixed))
     changed = trace.written | trace.appended
-    return {item for item in paths if item and os.path.isabs(item) and not _is_of_run(item) and item not in changed}
+    return {item for item in paths if item and os.path.isabs(item) and not _is_run_folder(item) and item not in changed}
 
 
 def _small_files(trace: Trace) -> Iterator[str]:

@@ -61,10 +61,10 @@ def fingerprint(address: str) -> str:
     """Returns the fingerprint of a path or URL. Raises PlatformError if it cannot be read."""
     try:
         if address.startswith("file://"):
-            return _of_path(unquote(urlsplit(address).path))
+            return _hash_path(unquote(urlsplit(address).path))
         if address.startswith(("http://", "https://")):
-            return _of_download(address)
-        return _of_store(address) if _URL.match(address) else _of_path(address)
+            return _hash_download(address)
+        return _hash_store(address) if _URL.match(address) else _hash_path(address)
     except PlatformError:
         raise
     except Exception as error:  # each store's package has errors of its own
@@ -72,11 +72,11 @@ def fingerprint(address: str) -> str:
         raise PlatformError(f"cannot read {shown(address)}: {explanation}") from None
 
 
-def _of_path(path: str) -> str:
+def _hash_path(path: str) -> str:
     if os.path.isfile(path):
-        return _of_file(path)
+        return _hash_file(path)
     if not os.path.exists(path) and _matches(path):
-        return digest(*(digest(item, _of_path(item)) for item in _matches(path)))
+        return digest(*(digest(item, _hash_path(item)) for item in _matches(path)))
     files: list[str] = []
 
     def fail(error: OSError) -> None:
@@ -87,10 +87,10 @@ def _of_path(path: str) -> str:
         files += filter(os.path.isfile, (os.path.join(folder, name) for name in names))
         if len(files) > MAX_FILES:
             raise PlatformError(f"{path} has more than {MAX_FILES:,} files")
-    return digest(*(digest(os.path.relpath(file, path), _of_file(file)) for file in sorted(files)))
+    return digest(*(digest(os.path.relpath(file, path), _hash_file(file)) for file in sorted(files)))
 
 
-def _of_file(path: str) -> str:
+def _hash_file(path: str) -> str:
     info = os.stat(path)
     if info.st_size < MIN_CACHED_HASH_BYTES or time.time() - info.st_ctime < SETTLED_SECONDS:
         return sha256_of(path)
@@ -108,7 +108,7 @@ def _of_file(path: str) -> str:
     return found
 
 
-def _of_download(url: str) -> str:
+def _hash_download(url: str) -> str:
     """Hashes the strong ETag, or else the content. `Last-Modified` is too coarse, with one-second resolution."""
     import urllib.request
 
@@ -122,7 +122,7 @@ def _of_download(url: str) -> str:
         return content.hexdigest()
 
 
-def _of_store(url: str) -> str:
+def _hash_store(url: str) -> str:
     """Fingerprints an object store URL from its listing, without a download. Uses fsspec, as pandas does."""
     try:
         import fsspec  # type: ignore[import-not-found, import-untyped, unused-ignore]

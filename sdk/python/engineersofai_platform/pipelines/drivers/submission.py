@@ -26,15 +26,15 @@ def submit(pipeline: PipelineDefinition, arguments: inspect.BoundArguments) -> O
     """Runs the pipeline on the platform, and returns a reference to its return value."""
     variables.check_guard(pipeline.name)
     main = sys.modules["__main__"]
-    is_of_script = vars(main).get(pipeline.name) is pipeline
-    file = os.path.abspath(str((main if is_of_script else sys.modules[pipeline.function.__module__]).__file__))
+    is_in_script = vars(main).get(pipeline.name) is pipeline
+    file = os.path.abspath(str((main if is_in_script else sys.modules[pipeline.function.__module__]).__file__))
     folder = os.getcwd() if file.startswith(os.getcwd() + os.sep) else os.path.dirname(file)
     command = [program(), "pipelines", "run", "--detach", "--json", "--folder", folder]
     for name, value in arguments.arguments.items():
         if value is not arguments.signature.parameters[name].default:
             command.append(f"--param={name}={unparse(value, arguments.signature.parameters[name])}")
     command += [f"--tag={key}={value}" for key, value in pipeline.tags.items()]
-    command += ["--", f"{os.path.relpath(file, folder)}:{pipeline.name}", *(sys.argv[1:] if is_of_script else [])]
+    command += ["--", f"{os.path.relpath(file, folder)}:{pipeline.name}", *(sys.argv[1:] if is_in_script else [])]
     submitted = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     if submitted.returncode != 0:
         raise PlatformError(f"pipeline {pipeline.name} was not started: {submitted.stderr.strip() or submitted.stdout}")

@@ -12,7 +12,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from ..._models.signatures import plain
+from ..._models.signatures import to_jsonable
 from ..._version import __version__
 from ..model import PREDICTIONS, PROBABILITIES
 from ..monitoring import labels
@@ -45,26 +45,26 @@ def _csv(request: Request, model: Model, content: bytes, label: Optional[str] = 
     return csv_rows.read(content, signature, request.query_params.getlist("input_column"), label)
 
 
-def application(serving: Service) -> ASGIApp:
+def application(service: Service) -> ASGIApp:
     """Builds the ASGI application."""
 
     def named(model: Model, request: Request) -> None:
         name, version = request.path_params["name"], request.path_params.get("version", model.version)
         if (name, version) != (model.name, model.version):
-            raise NotServed(f"{name} {version} is not served here; {serving.title()} is")
+            raise NotServed(f"{name} {version} is not served here; {service.title()} is")
 
     async def live(request: Request) -> Response:
         return JSONResponse({"live": True})
 
     async def ready(request: Request) -> Response:
-        serving.ready()
+        service.ready()
         return JSONResponse({"ready": True})
 
     async def server(request: Request) -> Response:
         return JSONResponse({"name": "platform-server", "version": __version__, "extensions": [tensors.BINARY]})
 
     async def metadata(request: Request) -> Response:
-        model = serving.ready()
+        model = service.ready()
         named(model, request)
         probabilities = []
         if model.predictor.probabilities is not None:
@@ -80,7 +80,7 @@ def application(serving: Service) -> ASGIApp:
         )
 
     async def model_ready(request: Request) -> Response:
-        model = serving.ready()
+        model = service.ready()
         named(model, request)
         return JSONResponse({"name": model.name, "ready": True})
 
@@ -104,8 +104,8 @@ def application(serving: Service) -> ASGIApp:
                     found += tensors.outputs(predictions[output or PREDICTIONS], name)
                 if named_by_model and unknown:
                     found = [item for item in found if item["name"] in parsed_request.outputs]
-                if serving.watch is not None and PREDICTIONS in predictions:
-                    serving.watch.observe(parsed_request.rows, predictions[PREDICTIONS])
+                if service.watch is not None and PREDICTIONS in predictions:
+                    service.watch.observe(parsed_request.rows, predictions[PREDICTIONS])
                 payload: dict[str, Any] = {"model_name": model.name, "model_version": model.version, "outputs": found}
                 if warnings := model.warnings(parsed_request.rows):
                     payload["parameters"] = {"warning": "; ".join(warnings)}
@@ -117,7 +117,7 @@ def application(serving: Service) -> ASGIApp:
                 parsed_request.rows, finish, tuple(dict.fromkeys(item or PREDICTIONS for item in outputs.values()))
             )
 
-        body, json_length = await serving.predict(request, read)
+        body, json_length = await service.predict(request, read)
         if json_length is None:
             return Response(body, media_type="application/json")
         return Response(body, headers={tensors.JSON_LENGTH: str(json_length)}, media_type="application/octet-stream")
@@ -126,9 +126,9 @@ def application(serving: Service) -> ASGIApp:
         model: Model, rows: list[Any], is_monitored: bool, outputs: tuple[str, ...] = (PREDICTIONS,)
     ) -> InferenceRequest:
         def finish(predictions: dict[str, Any]) -> Any:
-            payload = {name: plain(result_for) for name, result_for in predictions.items()}
-            if serving.watch is not None and is_monitored:
-                serving.watch.observe(rows, payload[PREDICTIONS])
+            payload = {name: to_jsonable(result_for) for name, result_for in predictions.items()}
+            if service.watch is not None and is_monitored:
+                service.watch.observe(rows, payload[PREDICTIONS])
             if PROBABILITIES in payload:
                 payload["classes"] = model.classes
             if warnings := model.warnings(rows):
@@ -150,16 +150,16 @@ def application(serving: Service) -> ASGIApp:
                 return predicted(model, table.rows, True, outputs).with_notes(table.notes)
             return predicted(model, inputs.rows_of(parsed(content), model.input_schema), True, outputs)
 
-        return JSONResponse(await serving.predict(request, read))
+        return JSONResponse(await service.predict(request, read))
 
     async def example(request: Request) -> Response:
         def read(model: Model, content: Any) -> InferenceRequest:
             if model.example is None:
-                raise NotServed(f"{serving.title()} cannot be validated: {model.warm_up_error}")
+                raise NotServed(f"{service.title()} cannot be validated: {model.warm_up_error}")
             # These are the platform's own probes, so exclude them from drift monitoring.
             return predicted(model, inputs.rows_of(inputs.example_body(model.example)), False)
 
-        return JSONResponse(await serving.predict(request, read))
+        return JSONResponse(await service.predict(request, read))
 
     async def labelled(request: Request) -> Response:
         def read(model: Model, content: Any) -> InferenceRequest:
@@ -171,24 +171,24 @@ def application(serving: Service) -> ASGIApp:
             labels.check(true, len(rows), classes)
 
             def finish(predictions: dict[str, Any]) -> Any:
-                measured = serving.accuracy.add(plain(predictions[PREDICTIONS]), true, classes or new_classes)
+                measured = service.accuracy.add(to_jsonable(predictions[PREDICTIONS]), true, classes or new_classes)
                 return {**measured, "model": model.name, "version": model.version}
 
             return InferenceRequest(rows, finish).with_notes(table.notes) if table else InferenceRequest(rows, finish)
 
-        return JSONResponse(await serving.predict(request, read))
+        return JSONResponse(await service.predict(request, read))
 
     async def openapi(request: Request) -> Response:
-        model = serving.ready()
+        model = service.ready()
         return JSONResponse(_openapi(model, _address(model, request)))
 
     async def metrics(request: Request) -> Response:
-        return Response(generate_latest(serving.registry), media_type="text/plain; version=0.0.4")
+        return Response(generate_latest(service.registry), media_type="text/plain; version=0.0.4")
 
     def route(path: str, handler: Handler, method: str = "GET") -> Route:
-        return Route(path, _instrumented(serving, path, handler), methods=[method])
+        return Route(path, _instrumented(service, path, handler), methods=[method])
 
-    predict_endpoint = _instrumented(serving, "/predict", predict)
+    predict_endpoint = _instrumented(service, "/predict", predict)
     others = Starlette(
         routes=[
             Route("/predict", predict_endpoint, methods=["POST"]),
@@ -198,7 +198,7 @@ def application(serving: Service) -> ASGIApp:
             route("/labels", labelled, "POST"),
             route("/openapi.json", openapi),
             route("/metrics", metrics),
-            *(route(path, handler, method) for path, method, handler in openai.routes(serving)),
+            *(route(path, handler, method) for path, method, handler in openai.routes(service)),
             route("/v2", server),
             route("/v2/health/live", live),
             route("/v2/health/ready", ready),
@@ -225,7 +225,7 @@ def application(serving: Service) -> ASGIApp:
     return direct
 
 
-def _instrumented(serving: Service, path: str, handler: Handler) -> Handler:
+def _instrumented(service: Service, path: str, handler: Handler) -> Handler:
     """Wraps a handler with metrics, a request id and uniform error responses."""
 
     def failed(message: str, status: int, headers: Optional[dict[str, str]] = None) -> Response:
@@ -238,7 +238,7 @@ def _instrumented(serving: Service, path: str, handler: Handler) -> Handler:
         given = request.headers.get(REQUEST_ID, "")
         name = given if re.fullmatch(r"[A-Za-z0-9._-]{1,128}", given) else uuid.uuid4().hex
         started = time.perf_counter()
-        with serving.in_flight_gauge.track_inprogress():
+        with service.in_flight_gauge.track_inprogress():
             try:
                 response = await handler(request)
             except InvalidRequest as error:
@@ -259,8 +259,8 @@ def _instrumented(serving: Service, path: str, handler: Handler) -> Handler:
                 message = f"the model failed on this input: {type(error).__name__}: {error}"
                 response = failed(message, 500)
         response.headers[REQUEST_ID] = name
-        serving.requests.labels(path, str(response.status_code)).inc()
-        serving.seconds.labels(path).observe(time.perf_counter() - started)
+        service.requests.labels(path, str(response.status_code)).inc()
+        service.seconds.labels(path).observe(time.perf_counter() - started)
         return response
 
     return endpoint
@@ -284,7 +284,7 @@ def _openapi(model: Model, address: str) -> dict[str, Any]:
     if model.example is not None:
         request_body["example"] = inputs.example_body(model.example)
     error = {"schema": {"type": "object", "properties": {"error": {"type": "string"}}}}
-    answered: dict[str, Any] = {
+    response_schema: dict[str, Any] = {
         "type": "object",
         "properties": {
             "predictions": {"type": "array"},
@@ -295,9 +295,9 @@ def _openapi(model: Model, address: str) -> dict[str, Any]:
     }
     parameters = []
     if model.predictor.probabilities is not None:
-        asks = "also return the probability of each class"
-        parameters = [{"name": PROBABILITIES, "in": "query", "schema": {"type": "boolean"}, "description": asks}]
-        answered["properties"].update({PROBABILITIES: {"type": "array"}, "classes": {"type": "array"}})
+        description = "also return the probability of each class"
+        parameters = [{"name": PROBABILITIES, "in": "query", "schema": {"type": "boolean"}, "description": description}]
+        response_schema["properties"].update({PROBABILITIES: {"type": "array"}, "classes": {"type": "array"}})
     rejected = {"description": "the input does not match the model's signature", "content": {"application/json": error}}
     return {
         "openapi": "3.1.0",
@@ -312,7 +312,7 @@ def _openapi(model: Model, address: str) -> dict[str, Any]:
                     "responses": {
                         "200": {
                             "description": "one prediction for each row",
-                            "content": {"application/json": {"schema": answered}},
+                            "content": {"application/json": {"schema": response_schema}},
                         },
                         "400": rejected,
                     },

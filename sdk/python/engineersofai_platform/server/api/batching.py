@@ -83,7 +83,7 @@ class Batcher:
         self._waiting: deque[_PendingRequest] = deque()
         self._changed = threading.Condition()
         # When the model last finished a call or streamed a token. Used to detect stalls.
-        self.ended = time.monotonic()
+        self.last_progress = time.monotonic()
         for _ in range(concurrency):
             threading.Thread(target=self._loop, name="model", daemon=True).start()
 
@@ -126,7 +126,7 @@ class Batcher:
     def _enqueue(self) -> None:
         with self._changed:
             if not self._waiting:
-                self.ended = max(self.ended, time.monotonic())
+                self.last_progress = max(self.last_progress, time.monotonic())
             self._waiting.extend(self._incoming)
             self._changed.notify(len(self._incoming))
         self._incoming.clear()
@@ -149,14 +149,14 @@ class Batcher:
         """Dequeues the oldest request and all that can share its batch."""
         first = self._waiting.popleft()
         batch, rows, left = [first], first.rows, []
-        language = self._model.predictor.language
+        generator = self._model.predictor.generator
         limit = self._model.max_batch_rows if first.sampling is None else MAX_BATCH_TEXTS
         while self._waiting and rows < limit:
             pending = self._waiting.popleft()
             fits = pending.key == first.key and rows + pending.rows <= limit
             if fits and first.sampling is not None:
-                assert language is not None
-                fits = language.can_join([text for request in batch for text in request.part], pending.part)
+                assert generator is not None
+                fits = generator.can_join([text for request in batch for text in request.part], pending.part)
             if fits:
                 batch.append(pending)
                 rows += pending.rows
@@ -166,21 +166,21 @@ class Batcher:
         return batch
 
     def _complete(self, completed: list[_PendingRequest]) -> None:
-        self.ended = time.monotonic()
+        self.last_progress = time.monotonic()
         with contextlib.suppress(RuntimeError):
             # The loop is closed when the server has ended.
             completed[0].loop.call_soon_threadsafe(_resolve_futures, completed)
 
     def _generate(self, batch: list[_PendingRequest], is_open: bool) -> None:
         """Generates texts, and completes each request as soon as it is done. With `is_open`, new ones may join."""
-        language, key, options = self._model.predictor.language, batch[0].key, batch[0].sampling
-        assert language is not None and options is not None
+        generator, key, options = self._model.predictor.generator, batch[0].key, batch[0].sampling
+        assert generator is not None and options is not None
 
         def more(texts: list[Generation]) -> list[Generation]:
             with self._changed:
                 # Only the head of the queue may join. Otherwise an incompatible request could starve.
                 first = self._waiting[0] if is_open and self._waiting else None
-                if first is None or first.key != key or not language.can_join(texts, first.part):
+                if first is None or first.key != key or not generator.can_join(texts, first.part):
                     return []
                 batch.append(self._waiting.popleft())
                 return list(first.part)
@@ -192,7 +192,7 @@ class Batcher:
                 self._complete([request])
 
         try:
-            language.write([text for request in batch for text in request.part], options, more, complete_finished)
+            generator.write([text for request in batch for text in request.part], options, more, complete_finished)
         except Exception as error:  # the model's own code may raise anything
             complete_finished()
             if len(batch) > 1:

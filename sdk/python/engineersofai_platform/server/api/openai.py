@@ -42,11 +42,11 @@ KEEP_ALIVE_SECONDS = 15.0
 MAX_CHOICES = 16
 
 
-def routes(serving: Service) -> list[tuple[str, str, Callable[[Request], Awaitable[Response]]]]:
+def routes(service: Service) -> list[tuple[str, str, Callable[[Request], Awaitable[Response]]]]:
     """Returns the path, method and handler of each route."""
 
     def named() -> dict[str, Any]:
-        return {"id": serving.ready().name, "object": "model", "created": 0, "owned_by": "platform"}
+        return {"id": service.ready().name, "object": "model", "created": 0, "owned_by": "platform"}
 
     async def models(request: Request) -> Response:
         return JSONResponse({"object": "list", "data": [named()]})
@@ -86,13 +86,13 @@ def routes(serving: Service) -> list[tuple[str, str, Callable[[Request], Awaitab
 
             return InferenceRequest(texts, finish)
 
-        return JSONResponse(await serving.predict(request, read))
+        return JSONResponse(await service.predict(request, read))
 
     async def completions(request: Request) -> Response:
-        return await _complete(serving, request, is_chat=False)
+        return await _complete(service, request, is_chat=False)
 
     async def chat(request: Request) -> Response:
-        return await _complete(serving, request, is_chat=True)
+        return await _complete(service, request, is_chat=True)
 
     return [
         ("/v1/models", "GET", models),
@@ -155,12 +155,12 @@ class _CompletionRequest:
     """A validated completion or chat request."""
 
     def __init__(self, model: Model, body: dict[str, Any], is_chat: bool) -> None:
-        found: Optional[TextGenerator] = model.predictor.language
+        found: Optional[TextGenerator] = model.predictor.generator
         if found is None:
             raise InvalidRequest(
                 f"{model.name} does not generate text; register a causal language model with its tokenizer for that"
             )
-        self.language = found
+        self.generator = found
         limit = {"max_tokens", "max_completion_tokens"} if is_chat else {"max_tokens"}
         _reject_unknown(body, {"messages" if is_chat else "prompt", "n", "stop", "stream", *limit, *_SAMPLING})
         if is_chat:
@@ -240,12 +240,12 @@ async def _wait_for_disconnect(request: Request) -> None:
         pass
 
 
-async def _complete(serving: Service, request: Request, is_chat: bool) -> Response:
-    order, model = await serving.parse_body(
+async def _complete(service: Service, request: Request, is_chat: bool) -> Response:
+    completion, model = await service.parse_body(
         request, lambda model, content: _CompletionRequest(model, _body(model, content), is_chat)
     )
-    calls = serving.calls
-    assert calls is not None
+    batcher = service.batcher
+    assert batcher is not None
     loop, ended = asyncio.get_running_loop(), threading.Event()
     pieces: asyncio.Queue[Any] = asyncio.Queue()
     kind = "chat.completion" if is_chat else "text_completion"
@@ -253,21 +253,21 @@ async def _complete(serving: Service, request: Request, is_chat: bool) -> Respon
 
     def emit(at: int, text: str) -> None:
         # Record progress, so that a long generation is not mistaken for a stall.
-        calls.ended = time.monotonic()
-        if order.is_stream:
+        batcher.last_progress = time.monotonic()
+        if completion.is_stream:
             loop.call_soon_threadsafe(pieces.put_nowait, (at, text))
 
-    writing = asyncio.ensure_future(serving.track(calls.write(order.texts(emit, ended), order.sampling)))
-    if not order.is_stream:
-        leaving = asyncio.ensure_future(_wait_for_disconnect(request))
-        leaving.add_done_callback(lambda _: ended.set())
+    generating = asyncio.ensure_future(service.track(batcher.write(completion.texts(emit, ended), completion.sampling)))
+    if not completion.is_stream:
+        disconnect = asyncio.ensure_future(_wait_for_disconnect(request))
+        disconnect.add_done_callback(lambda _: ended.set())
         try:
-            written = await writing
+            written = await generating
         finally:
-            leaving.cancel()
+            disconnect.cancel()
         choices = [_choice(at, item.text, item.reason, is_chat, False) for at, item in enumerate(written)]
-        return JSONResponse({**head, "object": kind, "choices": choices, "usage": order.usage(written)})
-    writing.add_done_callback(lambda _: pieces.put_nowait(None))
+        return JSONResponse({**head, "object": kind, "choices": choices, "usage": completion.usage(written)})
+    generating.add_done_callback(lambda _: pieces.put_nowait(None))
 
     def event(content: dict[str, Any]) -> str:
         object_name = "chat.completion.chunk" if is_chat else kind
@@ -276,7 +276,7 @@ async def _complete(serving: Service, request: Request, is_chat: bool) -> Respon
     async def events() -> AsyncIterator[str]:
         try:
             if is_chat:
-                for at in range(order.choices):
+                for at in range(completion.choices):
                     start = {"index": at, "delta": {"role": "assistant", "content": ""}, "finish_reason": None}
                     yield event({"choices": [start]})
             while True:
@@ -291,14 +291,14 @@ async def _complete(serving: Service, request: Request, is_chat: bool) -> Respon
                 at, text = piece
                 yield event({"choices": [_choice(at, text, None, is_chat, True)]})
             try:
-                written = writing.result()
+                written = generating.result()
             except Exception as error:  # the status is already sent, so report the error in the stream
                 yield f"data: {json.dumps({'error': {'message': f'{type(error).__name__}: {error}'}})}\n\n"
                 return
             for at, item in enumerate(written):
                 yield event({"choices": [_choice(at, "", item.reason, is_chat, True)]})
-            if order.includes_usage:
-                yield event({"choices": [], "usage": order.usage(written)})
+            if completion.includes_usage:
+                yield event({"choices": [], "usage": completion.usage(written)})
             yield "data: [DONE]\n\n"
         finally:
             # Stop generating if the client has disconnected.

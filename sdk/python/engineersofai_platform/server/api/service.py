@@ -50,7 +50,7 @@ class Service:
         self.is_draining = False
         self.max_body_bytes = max_body_bytes
         self.concurrency = concurrency
-        self.calls: Optional[Batcher] = None
+        self.batcher: Optional[Batcher] = None
         self.in_flight = 0
         self.bytes_in_flight = 0
         self.drift_seconds = drift_seconds
@@ -75,7 +75,7 @@ class Service:
             self.watch = DriftMonitor(
                 model.reference, model.input_schema, self.drift_seconds, self.registry, self.recording
             )
-        self.calls = Batcher(model, self.concurrency)
+        self.batcher = Batcher(model, self.concurrency)
         self.model = model
 
     def title(self) -> str:
@@ -88,8 +88,8 @@ class Service:
             raise Unavailable("the model is being loaded")
         if self.in_flight - own >= MAX_IN_FLIGHT or self.bytes_in_flight > MAX_BYTES_IN_FLIGHT:
             raise Unavailable(f"{self.in_flight - own} requests are already queued")
-        assert self.calls is not None
-        silent = time.monotonic() - self.calls.ended
+        assert self.batcher is not None
+        silent = time.monotonic() - self.batcher.last_progress
         if self.in_flight - own >= STALL_MIN_REQUESTS and silent > STALL_SECONDS:
             raise Unavailable(f"{self.in_flight - own} requests are queued, and none has completed for {silent:.0f} s")
         return self.model
@@ -109,9 +109,9 @@ class Service:
 
         with self._track() as held:
             part, body = (await self._parse_body(request, validate, held))[0]
-            assert self.calls is not None
+            assert self.batcher is not None
             # The body has been read, so the next ASGI message can only be a disconnect.
-            return await self.calls.predict(part, len(body.rows), body.finish, body.outputs, request.receive)
+            return await self.batcher.predict(part, len(body.rows), body.finish, body.outputs, request.receive)
 
     async def parse_body(self, request: Request, make: Callable[[Model, Any], Any]) -> tuple[Any, Model]:
         """Parses the request body with `make`. Returns the result and the model."""

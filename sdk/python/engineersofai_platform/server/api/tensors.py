@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 
-from ..._models.signatures import plain
+from ..._models.signatures import to_jsonable
 from ..schema.inputs import InvalidRequest
 from .bodies import parsed
 
@@ -123,7 +123,7 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
         tensors[str(tensor["name"])] = _nested(tensor)
     if len({len(rows) for rows in tensors.values()}) > 1:
         raise InvalidRequest("the inputs differ in their first axis; give each row a value in every input")
-    side = _of_records(side)
+    side = _record_signature(side)
     names = {str(item["name"]) for item in side.get("columns", [])} or set(side.get("fields", []))
     if len(tensors) == 1 and set(tensors) != names:
         rows = next(iter(tensors.values()))
@@ -137,10 +137,10 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
 
 def input_metadata(side: Optional[dict[str, Any]]) -> list[dict[str, Any]]:
     """Describes a signature's input tensors. Each field of a record is one tensor."""
-    return described(_of_records(side), "input")
+    return described(_record_signature(side), "input")
 
 
-def _of_records(side: Optional[dict[str, Any]]) -> dict[str, Any]:
+def _record_signature(side: Optional[dict[str, Any]]) -> dict[str, Any]:
     """Unwraps the signature of a list of records to that of one record."""
     items = (side or {}).get("items") or {}
     return items if items.get("kind") == "mapping" else side or {}
@@ -232,7 +232,7 @@ def _output(result_for: Any, name: str) -> dict[str, Any]:
         array = numpy.empty(len(result_for), dtype=object)
         array[:] = result_for
     kind = datatype(str(array.dtype))
-    data = plain(array.ravel())
+    data = to_jsonable(array.ravel())
     if kind == "BYTES":
         data = [value if isinstance(value, str) else json.dumps(value) for value in data]
     return {"name": name, "shape": list(array.shape) or [1], "datatype": kind, "data": data}

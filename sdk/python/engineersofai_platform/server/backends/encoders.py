@@ -27,9 +27,9 @@ def optimize(model: Any, tokenizer: Any) -> bool:
     """Makes a sequence classifier skip unused tokens. Returns False if the model is left unchanged."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    if isinstance(getattr(model.forward, "shortcut", None), _Shortcut):
+    if isinstance(getattr(model.forward, "shortcut", None), _TokenSkipper):
         return True
-    shortcut = _Shortcut(model)
+    shortcut = _TokenSkipper(model)
     try:
         with torch.inference_mode():
             holds = shortcut.warm_up(tokenizer(PROBE_TEXTS, padding=True, return_tensors="pt"))
@@ -40,7 +40,7 @@ def optimize(model: Any, tokenizer: Any) -> bool:
     return holds
 
 
-class _Shortcut:
+class _TokenSkipper:
     """Replaces the `forward` methods of a network and of its linear layers."""
 
     def __init__(self, model: Any) -> None:
@@ -55,7 +55,7 @@ class _Shortcut:
 
     def warm_up(self, probe: Any) -> bool:
         """Installs the optimization, and returns whether the probe's scores are unchanged."""
-        expected, layers = _answer_and_layers(self._model, probe)
+        expected, layers = _scores_and_layers(self._model, probe)
         self._replace(self._model, self._network)
         self._model.forward.shortcut = self
         for layer in layers:
@@ -121,7 +121,7 @@ class _Shortcut:
         return result.index_copy_(0, used, computed).view(*shape, -1)
 
 
-def _answer_and_layers(model: Any, probe: Any) -> tuple[Any, list[Any]]:
+def _scores_and_layers(model: Any, probe: Any) -> tuple[Any, list[Any]]:
     """The network's scores, and the linear layers that got one row for each token of each text, in their order."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 

@@ -143,19 +143,19 @@ class TextGenerator:
         batch: list[Generation] = []
         ends = self._ends()
 
-        def next_joins(going: list[Generation]) -> bool:
+        def next_joins(active: list[Generation]) -> bool:
             if is_open and not waiting:
-                waiting.extend(more(going))
-            return bool(waiting) and self.can_join(going, [waiting[0]])
+                waiting.extend(more(active))
+            return bool(waiting) and self.can_join(active, [waiting[0]])
 
-        def cuts_call() -> bool:
-            going = _incomplete(batch)
-            return is_open and bool(going) and next_joins(going)
+        def should_restart() -> bool:
+            active = _incomplete(batch)
+            return is_open and bool(active) and next_joins(active)
 
         while waiting or batch:
             while not batch or next_joins(batch):
                 batch.append(waiting.popleft())
-            call = _Call([Detokenizer(self._tokenizer, text, ends) for text in batch], stepped, cuts_call)
+            call = _Call([Detokenizer(self._tokenizer, text, ends) for text in batch], stepped, should_restart)
             prompts = [text.prompt + text.tokens for text in batch]
             self._generate(prompts, max(text.tokens_left() for text in batch), options, call, call.is_done)
             batch = _incomplete(batch)
@@ -216,32 +216,32 @@ class _Call:
         self._detokenizers = detokenizers
         self._stepped = stepped
         self._another_joins = another_joins
-        self._began: Optional[float] = None
+        self._started: Optional[float] = None
         self._open_from: Optional[float] = None
-        self._is_cut = False
+        self._is_interrupted = False
 
     def put(self, tokens: Any) -> None:
         """Called with the prompts first, then with one new token for each."""
         now = time.monotonic()
-        if self._began is None:
-            self._began = now
+        if self._started is None:
+            self._started = now
             return
-        if self._is_cut:
+        if self._is_interrupted:
             return
         if self._open_from is None:
-            self._open_from = now + DECODE_TO_PREFILL_RATIO * (now - self._began)
+            self._open_from = now + DECODE_TO_PREFILL_RATIO * (now - self._started)
         for detokenizer, token in zip(self._detokenizers, tokens.reshape(-1).tolist()):
             detokenizer.put(token)
         self._stepped()
-        self._is_cut = now >= self._open_from and self._another_joins()
+        self._is_interrupted = now >= self._open_from and self._another_joins()
 
     def is_done(self) -> list[bool]:
         """Returns the stopping criterion for each text."""
-        return [self._is_cut or detokenizer.is_done() for detokenizer in self._detokenizers]
+        return [self._is_interrupted or detokenizer.is_done() for detokenizer in self._detokenizers]
 
     def end(self) -> None:
         """Called after the last token."""
-        if not self._is_cut:
+        if not self._is_interrupted:
             for detokenizer in self._detokenizers:
                 detokenizer.end()
             self._stepped()

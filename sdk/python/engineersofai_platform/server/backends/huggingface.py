@@ -219,7 +219,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
             return media.encode_images([pipeline(**row) for row in rows])
         size = 1
         if max_batch_size > 1:
-            size = _batch_size(rows, max_batch_size) if language is None else language.max_batch_size(rows)
+            size = _batch_size(rows, max_batch_size) if generator is None else generator.max_batch_size(rows)
         if size > 1 and classifies_on_cpu and set(map(type, rows)) == {str}:
             predictions = by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts)), skips_padding)
             return media.encode_images(predictions)
@@ -244,9 +244,9 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
         candidates = [(introspection.TEXTS[0], [media.AUDIO])]
     if takes_chats:
         candidates = [({"kind": "list", "items": None, "alike": False}, introspection.TEXTS[1])]
-    language = None
+    generator = None
     if generates:
-        language = TextGenerator(pipeline.model, pipeline.tokenizer, _generation(pipeline))
+        generator = TextGenerator(pipeline.model, pipeline.tokenizer, _generation(pipeline))
         # Generation continues from the end of the prompt, so pad on the left.
         pipeline.tokenizer.padding_side = "left"
         if pipeline.tokenizer.pad_token is None:
@@ -263,7 +263,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
         # Generation is not probed this way, because the length of its output varies.
         is_batch_invariant=None if task in BATCHABLE_TASKS and (is_image or can_pad) else False,
         set_batch_size=set_batch_size,
-        language=language,
+        generator=generator,
         token_limit=_pipeline_limit(task, pipeline),
         classes=_classes(pipeline.model) if task in CLASSIFYING_TASKS else None,
     )

@@ -8,7 +8,7 @@ import os
 
 from ..._errors import PlatformError
 from ..._models.signatures import describe
-from ..answering import Predictor, of_object
+from ..answering import Predictor, wrap_object
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -26,13 +26,13 @@ def _numbers(value: Any) -> Any:
 def _skops(manifest: dict[str, Any], path: str) -> Predictor:
     import skops.io  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    return of_object(skops.io.load(path, trusted=skops.io.get_untrusted_types(file=path)))
+    return wrap_object(skops.io.load(path, trusted=skops.io.get_untrusted_types(file=path)))
 
 
 def _joblib(manifest: dict[str, Any], path: str) -> Predictor:
     import joblib  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    return of_object(joblib.load(path))
+    return wrap_object(joblib.load(path))
 
 
 def _pickle(manifest: dict[str, Any], path: str) -> Predictor:
@@ -40,7 +40,7 @@ def _pickle(manifest: dict[str, Any], path: str) -> Predictor:
 
     # pickle can also read cloudpickle's files, if cloudpickle is installed.
     with open(path, "rb") as file:
-        return of_object(pickle.load(file))
+        return wrap_object(pickle.load(file))
 
 
 def _xgboost(manifest: dict[str, Any], path: str) -> Predictor:
@@ -118,7 +118,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Predictor:
         program = torch.export.load(path)
         model = program.module()
         # An exported program includes its example inputs.
-        candidates = _of_tensors(*(program.example_inputs or ((), {})))
+        candidates = _tensor_candidates(*(program.example_inputs or ((), {})))
     elif manifest.get("format") == "torchscript":
         model = torch.jit.load(path, map_location=device)
     else:
@@ -158,7 +158,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Predictor:
     return Predictor(predict, model, candidates=candidates, is_batch_invariant=None)
 
 
-def _of_tensors(positional: Any, named: dict[str, Any]) -> Any:
+def _tensor_candidates(positional: Any, named: dict[str, Any]) -> Any:
     """Converts an exported program's example to candidate inputs, if it is a single tensor."""
     if len(positional) == 1 and not named and hasattr(positional[0], "tolist"):
         return [(describe(positional[0]), positional[0].tolist())]
@@ -174,7 +174,7 @@ def _keras(manifest: dict[str, Any], path: str) -> Predictor:
     if not path.endswith(".h5") and int(str(keras.__version__).partition(".")[0]) >= 3:
         # Allow Lambda layers. This process is the sandbox in which a model may run code.
         options["safe_mode"] = False
-    model = keras.models.load_model(path, custom_objects=_own(manifest), **options)
+    model = keras.models.load_model(path, custom_objects=_custom_objects(manifest), **options)
 
     def predict(inputs: Any) -> Any:
         if isinstance(inputs, dict):
@@ -184,7 +184,7 @@ def _keras(manifest: dict[str, Any], path: str) -> Predictor:
     return Predictor(predict, model, is_batch_invariant=None)
 
 
-def _own(manifest: dict[str, Any]) -> dict[str, Any]:
+def _custom_objects(manifest: dict[str, Any]) -> dict[str, Any]:
     """Returns the classes and functions of the bundled sources, for Keras' `custom_objects`."""
     found = {}
     for source in manifest.get("sources") or []:

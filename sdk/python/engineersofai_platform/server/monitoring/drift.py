@@ -129,7 +129,7 @@ class Comparison:
 
 def compare(described: dict[str, Any], values: list[Any]) -> Comparison:
     """Compares a column's values with its reference distribution."""
-    actual = drift_reference.counted(described, values)
+    actual = drift_reference.bin_counts(described, values)
     expected = [share * described["count"] for share in described["shares"]]
     index = population_stability_index(expected, actual)
     description = _describe_change(described, actual)

@@ -16,7 +16,7 @@ from typing import Any, Optional
 
 from ..._errors import notify
 from ..._models.drift_reference import MAX_COLUMNS, category_of, is_monitored, number_of, rounding_error, value_of
-from ..._models.signatures import plain
+from ..._models.signatures import to_jsonable
 from ..schema.columns import Column, InvalidRequest
 from ..schema.inputs import Inputs
 
@@ -33,7 +33,7 @@ class MonitoredColumn:
         self.reference = reference
         self.title = title
         self.keys: list[str] = [reference["name"], *([column.name] if column else [])]
-        self._place = index
+        self._index = index
         self._column = column
 
     def values(self, rows: list[Any]) -> list[Any]:
@@ -47,12 +47,12 @@ class MonitoredColumn:
 
     def _cell(self, row: Any) -> Any:
         key = self.keys[0] if isinstance(row, dict) and self.keys[0] in row else self.keys[-1]
-        value = value_of(row, key, self._place)
+        value = value_of(row, key, self._index)
         if self._column is not None and self._column.format is not None:
             # The format says how text is read as a number, a date or a missing value.
             with contextlib.suppress(InvalidRequest):
                 value = self._column.read(value, 0)
-        return plain(value)
+        return to_jsonable(value)
 
     def _parsed(self, values: list[Any]) -> list[Any]:
         """Dates, durations and decimals in one notation."""
@@ -63,7 +63,7 @@ class MonitoredColumn:
             # The reference may have another type than the example. It is compared as text then.
             with contextlib.suppress(InvalidRequest, ImportError, ValueError):
                 parsed = column.array([column.read(value, 0) for value in values])
-                return [plain(float(value) if isinstance(value, Decimal) else value) for value in parsed]
+                return [to_jsonable(float(value) if isinstance(value, Decimal) else value) for value in parsed]
         return values
 
 
@@ -139,8 +139,8 @@ def _without_rounding(numbers: list[Optional[float]], reference: dict[str, Any])
         if nearest == number or width and _rounded(number, width) == nearest:
             return nearest
         # Large codes such as 20250101 and 20250102 are close, but not rounded.
-        are_whole = number.is_integer() and float(nearest).is_integer()
+        are_integers = number.is_integer() and float(nearest).is_integer()
         is_close = math.isclose(number, nearest, rel_tol=RELATIVE_ROUNDING, abs_tol=error)
-        return nearest if is_close and not are_whole else number
+        return nearest if is_close and not are_integers else number
 
     return [None if number is None else restored(number) for number in numbers]

@@ -16,7 +16,7 @@ from prometheus_client import Gauge
 from ... import _settings
 from ..._errors import notify
 from ..._models.drift_reference import MAX_COLUMNS, category_of
-from ..._models.signatures import plain
+from ..._models.signatures import to_jsonable
 from ..._starting import training_run
 from . import drift
 from .drift_columns import input_columns, output_columns
@@ -36,7 +36,7 @@ MIN_ROWS = 200
 # requests.
 MAX_ROWS = 1200
 # Check this often until the first result, because users look for it right after deploying.
-FIRST_SECONDS = 10.0
+INITIAL_INTERVAL_SECONDS = 10.0
 # Pause between columns, which releases the GIL for requests.
 PAUSE_SECONDS = 0.005
 # How long shutdown waits for a check in progress.
@@ -71,7 +71,7 @@ class Reservoir:
             if self._next >= self._seen:
                 return
             if not isinstance(predictions, list):
-                predictions = plain(predictions)
+                predictions = to_jsonable(predictions)
             if isinstance(predictions, dict) and all(isinstance(values, list) for values in predictions.values()):
                 # A table of predictions.
                 predictions = [dict(zip(predictions, row)) for row in zip(*predictions.values())]
@@ -79,7 +79,7 @@ class Reservoir:
                 predictions = [None] * len(rows)
             while self._next < self._seen:
                 index = self._next - first
-                pair = self._bounded(rows[index]), self._bounded(plain(predictions[index]))
+                pair = self._bounded(rows[index]), self._bounded(to_jsonable(predictions[index]))
                 if len(self._rows) < self._capacity:
                     self._rows.append(pair)
                 else:
@@ -155,9 +155,9 @@ class DriftMonitor:
         recording: ReplicaMetrics,
     ) -> None:
         self._inputs = input_columns(reference["inputs"], input_schema)
-        self._answers = output_columns(reference["answers"], {item["name"] for item in reference["inputs"]})
+        self._outputs = output_columns(reference["answers"], {item["name"] for item in reference["inputs"]})
         self._seconds = seconds
-        self._sample = Reservoir(list({key for column in self._inputs + self._answers for key in column.keys}))
+        self._sample = Reservoir(list({key for column in self._inputs + self._outputs for key in column.keys}))
         self._recording = recording
         self._ended = threading.Event()
         self._gauge = Gauge(
@@ -171,7 +171,7 @@ class DriftMonitor:
         self._thread.start()
 
     def _loop(self) -> None:
-        seconds = min(FIRST_SECONDS, self._seconds)
+        seconds = min(INITIAL_INTERVAL_SECONDS, self._seconds)
         while not self._ended.wait(seconds):
             try:
                 pairs = self._sample.take()
@@ -186,12 +186,12 @@ class DriftMonitor:
         metrics: dict[str, float] = {}
         moved = 0
         rows, predictions = map(list, zip(*pairs))
-        for column in self._inputs + self._answers:
-            name, is_answer = column.title, column in self._answers
-            if is_answer and all(isinstance(item, dict) and column.keys[0] not in item for item in predictions):
+        for column in self._inputs + self._outputs:
+            name, is_output = column.title, column in self._outputs
+            if is_output and all(isinstance(item, dict) and column.keys[0] not in item for item in predictions):
                 notify(f"{name} is not monitored for drift: the predictions have no such field", once=("field", name))
                 continue
-            found = drift.compare(column.reference, column.values(predictions if is_answer else rows))
+            found = drift.compare(column.reference, column.values(predictions if is_output else rows))
             metrics[f"drift/psi/{name}"] = found.index
             metrics[f"drift/{found.test}/{name}"] = found.score
             self._gauge.labels(name).set(found.index)

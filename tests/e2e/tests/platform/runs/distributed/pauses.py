@@ -12,5 +12,5 @@ def until_stopped():
     """Holds only the last rank, so the others are inside a collective when the stop arrives."""
     if ATTEMPT == 1 and int(os.environ["RANK"]) == int(os.environ["WORLD_SIZE"]) - 1:
         print("waiting for the stop")
-        while not stopping.is_held():
+        while not stopping.is_deferred():
             time.sleep(0.05)
