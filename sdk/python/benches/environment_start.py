@@ -41,7 +41,7 @@ def measure(folder: Path) -> None:
     subprocess.run([python, "-m", "pip", "install", "--quiet", "-r", project / "requirements.txt"], check=True)
     run = (BINARY, "run", "--quiet", "--gpus", "0")
     first = first_line_seconds(project, *run)
-    # Alternating, so that both see the same load.
+    # Alternate the two commands, so that both see the same machine load.
     rounds = [(first_line_seconds(project, *run), first_line_seconds(project, python)) for _ in range(ROUNDS)]
     median, local = (statistics.median(times) for times in zip(*rounds))
     result = {

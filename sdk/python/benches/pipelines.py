@@ -139,7 +139,6 @@ class Bench:
 
 
 def answers(url: str) -> bool:
-    """Whether a server is up."""
     try:
         urllib.request.urlopen(url, timeout=5).close()
     except OSError:

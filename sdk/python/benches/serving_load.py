@@ -51,7 +51,6 @@ def request(port: int, clients: int, rows: list[Any], answers: list[Any], second
 
 
 def main() -> None:
-    """Serves the model and measures it."""
     from serving import Server, registered
     from sklearn.datasets import load_digits
     from sklearn.ensemble import RandomForestClassifier

@@ -92,7 +92,7 @@ def _number(variable: str, default: int) -> int:
 
 def _rank_and_count() -> tuple[int, int]:
     """This process's rank, and the number of ranks."""
-    # Workers of torch.multiprocessing.spawn have no variables of their own.
+    # Workers of torch.multiprocessing.spawn inherit RANK from their parent, so prefer the process group.
     if ranks.has_group():
         return ranks.rank(), ranks.count()
     return _number("RANK", 0), _number("WORLD_SIZE", 1)
@@ -151,7 +151,7 @@ class Sequence:
                 self._step, self._series, self._calls = step, set(), 0
             self._series |= series
             self._calls += 1
-        # Checkpoints are ordered by their time, so it must not go back with the clock.
+        # Checkpoints are ordered by this timestamp, so keep it monotonic.
         self._saved_us = max(saved_us, self._saved_us + 1)
         return {
             "attempt": _number("PLATFORM_ATTEMPT", 1),
@@ -217,7 +217,7 @@ def next_steps() -> dict[str, int]:
 
 
 def restored() -> Optional[Checkpoint]:
-    """The checkpoint that this attempt started from, with the path that this rank logged, else the lowest rank."""
+    """Returns the checkpoint that this attempt resumed from, with this rank's path or else the lowest rank's."""
     checkpoint = _plan().get("resume", {}).get("checkpoint")
     if checkpoint is None:
         return None
@@ -249,7 +249,8 @@ def restore_external(staging: str) -> None:
                     os.makedirs(os.path.dirname(target), exist_ok=True)
                     temporary = f"{target}.{os.urandom(4).hex()}.part"
                     shutil.copy2(staged, temporary)
-                    # It may be half-written, or newer work on shared storage.
+                    # Back up the existing file: it may be half-written, but it may also be newer work on shared
+                    # storage.
                     with contextlib.suppress(FileNotFoundError):
                         if not _is_in_place(target, file):
                             shutil.copy2(target, target + ".before-restore")
@@ -263,7 +264,7 @@ def restore_external(staging: str) -> None:
 
 
 def _warn_of_foreign_files() -> None:
-    """A folder on shared storage may hold a later, half-written save. It is not ours to delete."""
+    """Warns about extra files, such as a later, half-written save on shared storage. Never deletes them."""
     restored = {_local(file["path"]) for file in _plan()["files"]}
     for folder in filter(os.path.isdir, map(_local, _plan()["resume"]["checkpoint"]["paths"])):
         present = (os.path.join(parent, name) for parent, _, names in os.walk(folder) for name in names)

@@ -551,7 +551,7 @@ def _at_exit() -> None:
     """Closes the runs that are still open. After an uncaught exception they are marked as failed."""
     for run in reversed(list(open_runs)):
         error = getattr(sys, "last_value", None)
-        # An interactive shell keeps the last error of any cell: that says nothing about the run.
+        # In IPython, the last error may come from any cell, so it does not mean that the run failed.
         if error is None or error is run._last_error or "IPython" in sys.modules or _process.is_clean_exit(error):
             run.close()
         else:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from typing import Any, Optional
 
-# The tag by which the server learns who may read a run.
+# The tag that controls who can read a run.
 _VISIBILITY = "platform.visibility"
 # Ids of private runs. Their children carry the tag too, because a child may reach the server first.
 _private: set[str] = set()

@@ -33,7 +33,7 @@ class Store:
         self.delay = threading.Event()  # requests block while this is clear
         self.delay.set()
         self.foreign = set()  # runs that this token may read and not change
-        self.hidden = set()  # runs that belong to somebody else
+        self.hidden = set()  # runs that this token cannot see
         self.user = "ada"  # the token's owner
         self.users = {}  # run -> owner, if different from `user`
         self.logs = {}

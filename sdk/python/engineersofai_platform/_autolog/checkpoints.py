@@ -289,7 +289,7 @@ class _LightningCheckpoints:
             paths.append(str(self._pointer))
         self.training.report(paths, step, trainer.local_rank)
         if trainer.is_global_zero:
-            # It would become an output of the run.
+            # Remove the pointer file, or it would be uploaded as an output of the run.
             self._pointer.unlink(missing_ok=True)
 
     # ModelCheckpoint may save before or after this callback's hooks, so the next hook reports.

@@ -37,8 +37,10 @@ def _history(run: Run) -> History:
 
 
 def run_for(name: str, resumable: Any, is_fold: bool) -> tuple[Run, bool]:
-    """The run for a training, and whether it was opened for it. The script's run gets its first model. Later models,
-    and the folds of a cross-validation, get nested runs."""
+    """Returns the run for a training, and whether it was newly opened.
+
+    The first model is logged to the script's run. Later models and cross-validation folds get nested runs.
+    """
     with _runs.lock:
         candidates = [run for run in _runs.open_runs if not _history(run).opened_by_autolog]
         candidates = [run for run in candidates if run._thread == threading.get_ident()] or candidates
@@ -48,14 +50,14 @@ def run_for(name: str, resumable: Any, is_fold: bool) -> tuple[Run, bool]:
         run = training_run(name) if parent is None else training_run(name, nested=True)
         _history(run).opened_by_autolog = True
         if parent is not None:
-            # `current_run()` stays the script's run, also in its callbacks.
+            # Reorder the runs so that `current_run()` still returns the script's run, also in callbacks.
             _runs.open_runs.remove(run)
             _runs.open_runs.insert(_runs.open_runs.index(parent), run)
     return run, True
 
 
 def _try_assign(run: Run, resumable: Any) -> bool:
-    """Whether this training belongs in the script's run."""
+    """Assigns this training to the script's run if it is the first, or continues the first model."""
     history = _history(run)
     if resumable is not None and history.resumable is not None and history.resumable() is resumable:
         return True

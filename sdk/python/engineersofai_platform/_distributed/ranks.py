@@ -12,7 +12,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# Weak, so that `destroy_process_group` frees it.
+# A weak reference to the Gloo group, so that `destroy_process_group` frees it.
 _group: Optional[weakref.ref[Any]] = None
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _SAVED_FOR_S = 30
 # A wrapper script may forward a SIGTERM that this process also received. Signals this close together count as one.
 _DUPLICATE_WINDOW_S = 1
-# Whether the work should be saved now.
+# Whether the script should save a checkpoint now.
 save_requested = False
 # The stop signal that is deferred until the checkpoint is saved.
 _deferred_signal: Optional[int] = None
@@ -158,7 +158,7 @@ def wanted_by_any_rank() -> bool:
 
 
 def exit_together() -> None:
-    """If the ranks have agreed on a stop, waits until all have saved and then obeys it."""
+    """If the ranks have agreed on a stop, waits until all have saved and then exits."""
     if not _stop_agreed:
         return
     from . import ranks

@@ -140,7 +140,7 @@ class Import:
         self.progress.show(is_last=True)
 
     def count(self) -> None:
-        """Counts the source only."""
+        """Counts the entities in the source without copying them."""
         experiments = self.selected_experiments()
         self.counts.add_experiments(experiments)
         for item in experiments:

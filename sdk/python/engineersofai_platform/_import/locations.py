@@ -73,7 +73,7 @@ class Locations:
 
     @staticmethod
     def _root(artifacts: Path) -> Path:
-        """ROOT of `ROOT/[EXPERIMENT/][models/]ID/artifacts`."""
+        """Extracts ROOT from `ROOT/[EXPERIMENT/][models/]ID/artifacts`."""
         folder = artifacts.parents[2 if artifacts.parent.name.startswith("m-") else 1]
         return folder.parent if folder.name.isdigit() else folder
 

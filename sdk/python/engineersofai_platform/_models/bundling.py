@@ -146,7 +146,7 @@ class _ObjectWalker(pickle.Pickler):
         self._code = code
 
     def reducer_override(self, value: Any) -> Any:
-        """Called for all but the simplest objects."""
+        """Records the object's class. Pickle calls this for everything except basic built-in types."""
         if value is int:
             return NotImplemented
         self._code.add(value)

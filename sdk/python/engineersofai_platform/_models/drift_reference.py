@@ -214,7 +214,7 @@ def column(name: str, values: list[Any]) -> dict[str, Any]:
 
 
 def _tail(frequencies: dict[str, int]) -> Optional[dict[str, Any]]:
-    """How to watch the categories that are too rare to list; None for ids, free text and dates."""
+    """Returns the settings for monitoring rare categories. Returns None for ids, free text and dates."""
     rows = sum(frequencies.values())
     if 2 * sum(times for text, times in frequencies.items() if times == 1 or _TIME.fullmatch(text)) >= rows:
         return None
@@ -225,7 +225,7 @@ def _tail(frequencies: dict[str, int]) -> Optional[dict[str, Any]]:
 
 
 def _checksum(text: str) -> int:
-    """16 bits, too few to recover a name from. JSON writers differ on `1` and `1.0`."""
+    """Returns a 16-bit hash, too short to reveal the value. `1` and `1.0` hash equally, as JSON writers vary."""
     return zlib.crc32(text.removesuffix(".0").encode(errors="replace")) & 0xFFFF
 
 
@@ -273,7 +273,7 @@ def number_of(value: Any) -> Optional[float]:
 
 
 def category_of(value: Any) -> Optional[str]:
-    """A category's name, of bounded length."""
+    """Converts a value to a category name of bounded length."""
     if value is None or isinstance(value, str):
         return value if value is None else value[:CATEGORY_CHARACTERS]
     # Use only the type name of a container, which may be as large as the request.

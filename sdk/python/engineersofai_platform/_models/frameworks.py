@@ -22,7 +22,7 @@ _STABLE = {"numpy", "scipy", "pandas", "joblib", "torch", "transformers", "token
 
 
 class Framework:
-    """A framework: its name, the top-level modules of its classes, the modules that load a model, its writer."""
+    """A supported framework: how to recognize, save and load its models."""
 
     def __init__(
         self,

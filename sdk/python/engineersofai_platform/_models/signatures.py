@@ -72,7 +72,7 @@ def _is_stream(value: Any) -> bool:
 
 
 def _common(items: list[dict[str, Any]]) -> Optional[dict[str, Any]]:
-    """The description that fits every item; None where they differ in kind."""
+    """Merges the signatures of list items. Returns None if they are incompatible."""
     known = [item for item in items if item != {"kind": "scalar", "dtype": "NoneType"}]
     if not known:
         return items[0] if items else None

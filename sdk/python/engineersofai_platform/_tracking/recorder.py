@@ -274,7 +274,7 @@ def clean_metrics(metrics: Mapping[Any, Any]) -> dict[str, float]:
             continue
         try:
             numbers[name] = float(value)
-        except Exception:  # a tensor of many elements, a deleted buffer: anything a framework raises
+        except Exception:  # frameworks raise various errors, for example for a tensor with several elements
             _not_a_number(name, value)
     return numbers
 

@@ -80,7 +80,7 @@ def _stat(process: int) -> list[bytes]:
 
 def _descendants() -> list[int]:
     try:
-        # Fails without children, which is the common case, and reaps none.
+        # Fast check for the common case of no children. WNOWAIT avoids reaping any.
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except (OSError, AttributeError):
         return []

@@ -198,7 +198,7 @@ FORMATS = {
     "xgboost": Format("ubj", lambda value: False, _write_bytes, _read_xgboost, True),
     "lightgbm": Format(
         "txt",
-        # The text has no validation scores, and no trees after the best iteration.
+        # LightGBM's text format drops validation scores and the trees after the best iteration.
         lambda value: _is_exactly("lightgbm", "Booster")(value) and value.best_iteration <= 0 and not value.best_score,
         lambda value, path: value.save_model(path),
         lambda path, kind: _import("lightgbm").Booster(model_file=path),

@@ -79,7 +79,7 @@ _FIELDS: dict[str, Callable[[Any], dict[str, Any]]] = {
 
 
 def resources(requested: Mapping[str, Any]) -> dict[str, Any]:
-    """The `options` of a request for a step."""
+    """Converts the decorator's options to the `options` field of a step request."""
     options: dict[str, Any] = {}
     for name, value in requested.items():
         if name not in _FIELDS:

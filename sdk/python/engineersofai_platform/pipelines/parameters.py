@@ -90,7 +90,7 @@ def parse(text: str, parameter: inspect.Parameter) -> Any:
 
 
 def unparse(value: Any, parameter: inspect.Parameter) -> str:
-    """A text that `parse` reads as exactly this value."""
+    """Formats a value so that `parse` returns exactly that value."""
     expression = Encoder(None).encode(value)
     with contextlib.suppress(PlatformError):
         if type(parse(to_json(expression), parameter)) is type(value):

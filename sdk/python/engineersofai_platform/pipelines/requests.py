@@ -31,7 +31,7 @@ _IN_KEY = ("gpus", "gpu_share_milli")
 
 
 class Request:
-    """The `body` for the server, and the addresses among the arguments: fingerprinted, unreadable, or in `by_name`."""
+    """A step request, and the paths and URLs in its arguments: fingerprinted, unreadable or in `by_name`."""
 
     def __init__(self, body: dict[str, Any], data: dict[str, Optional[str]], by_name: set[str]) -> None:
         self.body = body
@@ -98,7 +98,6 @@ class Requests:
                 )
 
     def make(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Request:
-        """The request for one call."""
         step = self._step
         try:
             bound = self._signature.bind(*args, **kwargs)

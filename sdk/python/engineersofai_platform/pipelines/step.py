@@ -90,7 +90,7 @@ def main(path: str, target: str, call: str, *arguments: str) -> int:
             value = function(*args, **kwargs)
         saving.save(run, value, started, lambda: dependencies.record(trace, strings))
     except (Exception, SystemExit) as error:
-        # Also `sys.exit(0)`: a step that has no result has not succeeded.
+        # `sys.exit(0)` also fails the step, because it leaves no result.
         error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
         message = _process.traceback_of(error)
         sys.stderr.write(message)

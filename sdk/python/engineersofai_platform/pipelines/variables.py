@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from .definitions import Step
 
-    # The module, the class or an empty string, and the name of a variable.
+    # A variable's (module, class or "", name).
     Name = tuple[str, str, str]
     Snapshot = dict[Name, tuple[int, str]]
 
@@ -46,7 +46,7 @@ def mark_baseline() -> None:
 
 
 def snapshot() -> Snapshot:
-    """The identity and a hash of each variable."""
+    """Returns the `id` and a content hash of each variable."""
     return {name: (id(value), _hash(value)) for name, value in _all()}
 
 
@@ -134,7 +134,7 @@ class _Import:
 
 
 def apply(variables: list[tuple[Name, bool, Any]]) -> None:
-    """Sets what `changed` has found, in the process of a step."""
+    """Sets the variables from `changed` in a step's process."""
     for (module, owner, name), is_in_place, value in variables:
         if module == _ENVIRONMENT:
             os.environ[name] = value

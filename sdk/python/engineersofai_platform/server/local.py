@@ -76,7 +76,7 @@ class LocalModel:
         return result[0] if is_one_row else result
 
     def _in_training_order(self, table: Any) -> Any:
-        """The array of a table, for a signature without column names. The estimator may still know them."""
+        """Converts a table to an array, in the estimator's training column order if that is known."""
         model = self._model.predictor.model
         names = to_jsonable(getattr(model, "feature_names_in_", None))
         if names and not set(names).isdisjoint(table.columns):
@@ -193,7 +193,7 @@ def _table(given: Any, input_schema: Inputs) -> Any:
 def _has_type(values: Any, column: columns.Column) -> bool:
     if column.dtype == "object" or str(values.dtype) != column.dtype or column.format and column.family == "text":
         return False
-    # Models know a category by its position in the list.
+    # Models identify a category by its index, so the category lists must be equal.
     return column.categories is None or to_jsonable(values.dtype.categories) == column.categories
 
 

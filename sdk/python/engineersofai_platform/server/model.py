@@ -75,7 +75,7 @@ class Model:
             raise InvalidRequest(f"the model rejected this input: {error}") from error
 
     def warnings(self, rows: Any) -> list[str]:
-        """What the caller must know about the predictions for these rows."""
+        """Returns warnings for the client about truncated inputs."""
         limit = self.predictor.token_limit
         excess = limit.excess(rows) if limit is not None else None
         return [f"{excess}; the rest was truncated"] if excess else []

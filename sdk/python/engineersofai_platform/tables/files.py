@@ -87,7 +87,7 @@ def _rows(text: str, separator: str, source: str, strict: bool) -> Iterator[tupl
 
 
 def _layout(text: str, separators: str, expected: Sequence[str]) -> tuple[str, int]:
-    """The separator and the number of rows above the header, which is known by its names or else by its width."""
+    """Detects the separator and the number of title rows. Finds the header by its names, or else its width."""
     wanted = set(map(_folded, expected))
     candidates = []
     for separator in separators:

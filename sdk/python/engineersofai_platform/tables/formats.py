@@ -43,7 +43,7 @@ class Format:
         return not text or text.lower() in markers or text in self.missing
 
     def readings(self, text: str) -> dict[str, Any]:
-        """The values that a stripped cell can have, by convention."""
+        """Returns the value of a stripped cell under each convention that can parse it."""
         if self.kind == "number":
             return cells.number_readings(text)[0]
         if self.kind == "boolean":

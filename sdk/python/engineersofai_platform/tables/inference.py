@@ -24,7 +24,7 @@ from .formats import BOOLEANS, NULLS, Format
 
 STYLES = {POINT: "number", COMMA: "number", DAY_FIRST: "date", MONTH_FIRST: "date", UNIX_TIME: "date"}
 TYPES = ("text", "id", "number", "boolean", "date", *STYLES)
-# Share of unreadable cells up to which a column still holds numbers or dates.
+# Maximum share of unparsable cells in a column that is inferred as numbers or dates.
 MAX_UNREADABLE_SHARE = 0.05
 # In a column with this many distinct values, a few words such as "unknown" are placeholders, even if frequent.
 MANY_VALUES, MAX_PLACEHOLDERS = 20, 3

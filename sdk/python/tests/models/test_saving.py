@@ -76,7 +76,7 @@ def test_each_framework_is_saved_in_its_own_format(script, store, online, framew
     (version,) = store.models["a-model"]
     manifest, files = version["manifest"], {entry["path"] for entry in version["files"]}
     assert manifest["framework"] == framework and manifest["python"]
-    # Some are also published without GPU support under a longer name.
+    # Some frameworks also have a -cpu distribution.
     assert any(re.match(rf"{package}(-cpu)?(==|;|$)", line) for line in manifest["requirements"])
     assert files & weights and "manifest.json" in files
     stored = next(entry for entry in version["files"] if entry["path"] == "manifest.json")

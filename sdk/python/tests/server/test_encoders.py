@@ -26,7 +26,7 @@ SIZES = {
 BATCHES = [
     ["a good film"],
     ["bad", "word1 word2 a bad bad film word3", "a film"],
-    # As many texts as tokens.
+    # The batch and token axes have the same size.
     ["a", "a film", "bad film", "good"],
 ]
 

@@ -396,7 +396,7 @@ def own_class_of_one_record():
 
 
 def doubled(rows):
-    """A function is a model, too."""
+    """A plain function used as a model."""
     return [2 * row for row in rows]
 
 

@@ -16,7 +16,7 @@ from engineersofai_platform._distributed import failures as _failures
 
 @pytest.fixture
 def inside(script):
-    """The variables of a process in a run."""
+    """The environment variables of a process in a platform run."""
     script.spool.mkdir(parents=True)
     return {
         "PYTHONPATH": os.pathsep.join([os.path.join(PACKAGE, "startup"), PACKAGE, str(script.folder)]),

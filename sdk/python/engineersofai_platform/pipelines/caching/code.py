@@ -79,7 +79,7 @@ class Code:
 
 
 def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: set[str]) -> list[ast.stmt]:
-    """The statements of a module on which a function of it depends, in their order. Adds the names that they define."""
+    """Returns the statements that a function depends on, in source order. Adds their names to `names`."""
     pipelines = {name for name, value in vars(module).items() if isinstance(value, PipelineDefinition)}
     steps = {name for name, value in vars(module).items() if isinstance(value, Step)}
     body: list[ast.stmt] = []
@@ -90,7 +90,7 @@ def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: se
     for statement in tree.body:
         if isinstance(statement, ast.FunctionDef):
             if statement.name in steps:
-                # More retries or another pool do not change a result.
+                # Ignore the decorator: options such as retries or the pool do not change the result.
                 del statement.decorator_list[:1]
         elif script.is_main_guard(statement) or _is_docstring(statement):
             continue

@@ -168,7 +168,7 @@ def _named_paths(trace: Trace, texts: Iterable[str]) -> set[str]:
     paths = set()
     for candidate in candidates:
         for match in glob.glob(re.sub(r"\{[^}]*\}?|%\w+", "*", os.path.expanduser(candidate))):
-            # A later file may match the pattern, too.
+            # Depend on the pattern's folder, because files that are added later may match too.
             fixed = re.split(r"/[^/]*[*?\[{%]", os.path.expanduser(candidate))[0]
             paths.add(trace.locate(match if _is_run_folder(fixed or "/") else fixed))
     changed = trace.written | trace.appended

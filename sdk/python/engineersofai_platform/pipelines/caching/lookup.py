@@ -24,7 +24,7 @@ _MAX_REASON_BYTES = 500
 
 
 class History:
-    """The run of a pipeline, and the steps of the run before it."""
+    """The current pipeline run, and the steps of the previous one."""
 
     def __init__(self, connection: Connection, name: str, run: str) -> None:
         self.connection, self.name, self.run = connection, name, run
@@ -40,7 +40,7 @@ class History:
 
 
 class Cache:
-    """The decisions for the calls of one `map`. A file that they share is read once."""
+    """Makes the cache decisions for one `map`. Files that its calls share are read once."""
 
     def __init__(self, history: History) -> None:
         self._history = history

@@ -54,7 +54,7 @@ def below(project: dict[str, str], folder: str) -> dict[str, str]:
 
 
 def state_of(kind: str, path: str, project: dict[str, str]) -> str:
-    """A text that changes when the dependency changes."""
+    """Returns a string that changes whenever the dependency changes."""
     if os.path.isabs(path):
         # A step that resolves a link such as `latest` opens only the target, which stays the same when the link moves.
         target = os.path.realpath(path) if os.path.islink(path) else ""

@@ -42,7 +42,7 @@ class Trace:
 
     def __init__(self, project: dict[str, str]) -> None:
         self.project = project
-        # State of each kind and path, at its first use.
+        # The state of each (kind, path) dependency at its first use.
         self.files: dict[tuple[str, str], str] = {}
         self.modules: set[str] = set()
         # Paths outside the project that were written, and those that were only appended to, such as logs.
@@ -241,7 +241,7 @@ class Trace:
         self.has_network |= isinstance(address, tuple) and not _is_library_setup(caller)
 
     def _send(self, caller: Any, connection: Any, data: Any) -> None:
-        # MLflow's client reads its own run in order to log.
+        # Ignore the GET requests that MLflow's client makes in order to log.
         is_get = isinstance(data, bytes) and re.match(rb"GET (?!\S*/mlflow/(runs|experiments|logged-models)/)", data)
         if is_get and not _is_library_setup(caller):
             self.download = str(connection.host)

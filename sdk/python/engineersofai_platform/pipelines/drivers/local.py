@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 @functools.cache
 def _folder() -> str:
-    """Where values are stored. A result may outlive its pipeline and go into another."""
+    """Returns the folder for stored values. It lasts until exit, because a result may outlive its pipeline."""
     folder = tempfile.mkdtemp(prefix="platform-pipeline-")
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     return folder

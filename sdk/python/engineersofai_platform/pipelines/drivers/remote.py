@@ -112,7 +112,7 @@ def _bypass(step: Step, request: Request) -> Optional[str]:
 
 
 class _Runs:
-    """The runs for the calls of one step."""
+    """Submits the runs of one step, and collects their results."""
 
     def __init__(self, history: History, step: Step, count: int, progress: Callable[[int, int], None]) -> None:
         self.results: dict[int, Result] = {}

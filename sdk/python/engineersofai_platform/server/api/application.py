@@ -38,7 +38,7 @@ REQUEST_ID = "x-request-id"
 
 
 def _csv(request: Request, model: Model, content: bytes, label: Optional[str] = None) -> Optional[csv_rows.CsvRows]:
-    """The rows of a CSV request; None for any other."""
+    """Parses a CSV request. Returns None for other content types."""
     if not csv_rows.is_csv(request.headers.get("content-type", "")):
         return None
     signature = csv_rows.with_empty_texts(model.inputs, model.reference)

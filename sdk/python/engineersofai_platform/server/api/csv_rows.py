@@ -37,7 +37,11 @@ def is_csv(content_type: str) -> bool:
 def read(
     content: bytes, inputs: Optional[dict[str, Any]], selected: Sequence[str] = (), label: Optional[str] = None
 ) -> CsvRows:
-    """`selected` are the columns of a model whose inputs have no names. `label` is empty to find the labels' column."""
+    """Parses a CSV request.
+
+    `selected` names the input columns for a model without column names. An empty `label` means to detect the label
+    column.
+    """
     try:
         return _read(files.decode(content, SOURCE), inputs or {}, selected, label)
     except TableError as error:
@@ -45,7 +49,7 @@ def read(
 
 
 def with_empty_texts(inputs: Optional[dict[str, Any]], reference: Optional[dict[str, Any]]) -> Optional[dict[str, Any]]:
-    """Marks the columns in which a blank cell is the empty text: training had that text, and no missing value."""
+    """Marks the columns where a blank cell means "": those with empty strings but no nulls in training."""
     if inputs is None or inputs.get("kind") != "table":
         return inputs
     trained = (reference or {}).get("inputs", ())

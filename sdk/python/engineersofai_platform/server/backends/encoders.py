@@ -91,7 +91,7 @@ class _TokenSkipper:
 
     def _replace(self, module: Any, by: Callable[..., Any]) -> None:
         self._replaced.append((module, vars(module).get("forward")))
-        # Pipelines read the signature.
+        # Preserve the signature of `forward`, which Transformers pipelines inspect.
         module.forward = functools.wraps(module.forward)(functools.partial(by, module.forward))
 
     def _network(self, original: Callable[..., Any], *arguments: Any, **named: Any) -> Any:

@@ -153,7 +153,7 @@ def _sentence_transformers(name: str, path: str, device: str) -> Predictor:
 
 
 def _encoder_limit(model: Any) -> Optional[TokenLimit]:
-    """Where a model of sentence-transformers truncates. Static embeddings have no limit."""
+    """Returns the token limit of a sentence-transformers model. Static embeddings have none."""
     if not hasattr(getattr(model, "tokenizer", None), "model_max_length"):
         return None
     prompt = (getattr(model, "prompts", None) or {}).get(getattr(model, "default_prompt_name", None))
@@ -162,7 +162,7 @@ def _encoder_limit(model: Any) -> Optional[TokenLimit]:
 
 
 def _pipeline_limit(task: str, pipeline: Any) -> Optional[TokenLimit]:
-    """Where a pipeline truncates; None if it reads whole texts or fails on long ones."""
+    """Returns the token limit at which a pipeline truncates, or None if it does not truncate."""
     options = {**pipeline._preprocess_params, **pipeline._preprocess_params.get("tokenizer_params", {})}
     by_default = task in ("token-classification", "ner", "zero-shot-classification") and "stride" not in options
     if pipeline.tokenizer is None or not options.get("truncation", by_default):

@@ -17,7 +17,7 @@ class TokenLimit:
         self._tokenizer = copy.deepcopy(tokenizer)
         self.max_tokens: int = max_tokens or tokenizer.model_max_length
         self._prompt = prompt
-        # Clears that setting before several threads count.
+        # The first call resets that setting, so make it before threads share the copy.
         self._count("a")
 
     def _count(self, text: str, *pair: str) -> int:

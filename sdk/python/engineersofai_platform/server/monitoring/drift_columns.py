@@ -55,7 +55,7 @@ class MonitoredColumn:
         return to_jsonable(value)
 
     def _parsed(self, values: list[Any]) -> list[Any]:
-        """Dates, durations and decimals in one notation."""
+        """Normalizes dates, durations and decimals."""
         column = self._column
         if column and (
             column.family in ("date", "duration", "period") or column.holds in ("dates", "times", "decimals")

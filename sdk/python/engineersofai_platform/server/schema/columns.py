@@ -243,7 +243,7 @@ class Column:
             raise InvalidRequest(f"row {row}: {self.name} is {_describe_error(value, invalid)}") from None
 
     def array(self, values: list[Any]) -> Any:
-        """All values of the column, of the type that the model was trained with."""
+        """Builds the column's array, with the dtype used in training."""
         import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
         import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -334,7 +334,7 @@ def _names(columns: list[Column]) -> str:
 
 
 def table(rows: list[list[Any]], columns: list[Column]) -> Any:
-    """A DataFrame of checked rows; an array where pandas is not installed."""
+    """Builds a DataFrame from validated rows, or an array if pandas is not installed."""
     try:
         import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
     except ImportError:
@@ -376,7 +376,7 @@ def _array(rows: list[Any], dtype: Any = None) -> Any:
 
 
 def tensor(rows: list[Any], described: dict[str, Any], accepts_floats: bool = False) -> Any:
-    """Rows as an array of the type and the shape that the model takes."""
+    """Converts rows to an array with the model's input dtype and shape."""
     dtype = described["dtype"]
     family = _family(dtype)
     is_number = family in ("whole", "number", "boolean")

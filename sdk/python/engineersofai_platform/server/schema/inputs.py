@@ -73,7 +73,7 @@ def _named(columns: Any, data: Any) -> list[dict[str, Any]]:
 
 
 def require_unique(names: list[str]) -> None:
-    """Rejects a table in which one column would replace another."""
+    """Rejects duplicate column names."""
     if len(set(names)) < len(names):
         repeated = Counter(names).most_common(1)[0][0]
         raise InvalidRequest(f"several columns are named {repeated!r}; give each column once")
