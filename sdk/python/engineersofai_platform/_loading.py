@@ -49,6 +49,18 @@ class LoadedModel:
         self.model: Any = model.predictor.model
         self._local = LocalModel(name, model)
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if "_answering" in state:
+            # Pickled by release 0.1.0, which passed inputs to the model unchanged.
+            from .server.answering import Predictor
+            from .server.local import LocalModel
+            from .server.model import Model
+
+            old = vars(self).pop("_answering")
+            predictor = Predictor(old.predict, probabilities=old.probabilities)
+            self._local = LocalModel(self.name, Model({}, predictor, None))
+
     def predict(self, inputs: Any) -> Any:
         """Predictions for a DataFrame, an array or a list of rows.
 

@@ -36,6 +36,12 @@ class LocalModel:
         self._needs_probe = not self._has_signature
         self._lock = threading.Lock()
 
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_lock": None}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _lock=threading.Lock())
+
     def predict(self, given: Any) -> Any:
         """The predictions, in the framework's own type."""
         return self._checked(given, PREDICTIONS)

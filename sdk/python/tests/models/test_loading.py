@@ -125,3 +125,22 @@ def test_missing_package_error_includes_the_pip_command(script, store, online):
         **online,
     )
     assert "tree v1 needs " in err and "which is not installed here: pip install " in err
+
+
+def test_loaded_model_can_be_pickled_and_released_pickles_still_predict(script, online):
+    code = """
+        import pickle
+        import pandas
+        from sklearn.tree import DecisionTreeClassifier
+        from engineersofai_platform.server.answering import Answering
+
+        rows = pandas.DataFrame({"age": [20, 70]})
+        with platform.training_run() as run:
+            run.register_model(DecisionTreeClassifier().fit(rows, ["no", "yes"]), "tree", example=rows)
+        current = platform.load_model("tree")
+        released = object.__new__(platform.LoadedModel)
+        vars(released).update(name="tree", _answering=Answering(current.model.predict))
+        for model in (current, released):
+            print(*pickle.loads(pickle.dumps(model)).predict(rows))
+        """
+    assert script(code, **online)[0] == "no yes\n" * 2

@@ -122,6 +122,10 @@ class Inputs:
                 self.columns = [columns.Column({"name": name, "dtype": "object"}) for name in fields]
                 self.fields = {name: Inputs(field) for name, field in fields.items()}
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # The columns hold closures, which cannot be pickled.
+        return Inputs, (self.described, self._accepts_floats)
+
     def rows_of_fields(self, fields: dict[str, Any]) -> list[Any]:
         """The rows of an object, which is either one record or a list of values for each column."""
         record = (self.described.get("items") or {}).get("fields") or {}
