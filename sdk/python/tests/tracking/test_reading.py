@@ -151,7 +151,7 @@ def test_corrupt_download_is_discarded(script, store, online, trained):
     )
     assert out.splitlines() == [
         "notes/first.txt failed its checksum; try again",
-        "notes/first.txt arrived damaged 3 times; the download was discarded",
+        "notes/first.txt failed its checksum 3 times; the download was discarded",
         "[]",
     ]
 
