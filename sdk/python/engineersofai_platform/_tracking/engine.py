@@ -55,14 +55,15 @@ class Sender:
                 uploader = Uploader(recorder.journal.folder)
                 uploader.results = recorder.results
                 self._uploaders[recorder] = uploader
-        if self._thread is None:
-            thread = threading.Thread(target=self._loop, name="platform-sender", daemon=True)
-            try:
-                thread.start()
-                self._thread = thread
-            except RuntimeError:
-                # The interpreter is shutting down. `sync` can upload the rest later.
-                self.fatal_error = "the process is exiting"
+            # Under the lock, or two runs that open at once would each start a sender.
+            if self._thread is None:
+                thread = threading.Thread(target=self._loop, name="platform-sender", daemon=True)
+                try:
+                    thread.start()
+                    self._thread = thread
+                except RuntimeError:
+                    # The interpreter is shutting down. `sync` can upload the rest later.
+                    self.fatal_error = "the process is exiting"
 
     def wake(self) -> None:
         """Signals that there are new records to send."""
