@@ -182,7 +182,7 @@ def test_peak_memory_includes_freed_allocations(validate, store, online):
     needs = VALID_MODEL.replace("        return", "        work = bytearray(100 << 20)\n        return")
     code, lines = validate(needs, **online)
     assert code == 0, validate.stderr
-    assert any(" concurrent requests failed: " in line for line in lines), lines
+    assert any(" concurrent requests: " in line for line in lines), lines
     (((_, memory_mib),),) = [values for name, values in store.series().items() if name == "memory_mib"]
     assert memory_mib > 100
 
