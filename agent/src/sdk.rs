@@ -60,11 +60,9 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
 /// Writes the bytecode of the start-up hook and of the modules that workloads import. Runs may not write into the
 /// SDK's folder, and compiling them takes longer than all else in the start of a short step.
 pub async fn compile(folder: &Path, python: &Path) {
-    let package = folder.join("engineersofai_platform");
     let mut command = tokio::process::Command::new(python);
-    command.args(["-I", "-S", "-m", "compileall", "-q", "-l"]);
-    command.arg(package.join("pipelines")).arg(&package);
-    command.arg(package.join("server")).arg(folder);
+    command.args(["-I", "-S", "-m", "compileall", "-q"]);
+    command.arg(folder);
     if let Err(error) = subprocess::ask(&mut command, "").await {
         tracing::debug!(%error, "the SDK stays without bytecode");
     }

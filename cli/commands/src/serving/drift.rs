@@ -15,7 +15,7 @@ use std::path::Path;
 const WATCH: f64 = 0.1;
 const MOVED: f64 = 0.25;
 
-/// As `server/watch.py` of the SDK names its metrics.
+/// As `drift_monitor.py` of the SDK names its metrics.
 const INDEX: &str = "drift/psi/";
 const TESTS: [&str; 4] = [
     "kolmogorov_smirnov",

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Replicas compare once a minute, the first time sooner, and labels whenever they come.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// As `server/watch.py` and `server/labels.py` of the SDK name their metrics.
+/// As `drift_monitor.py` and `labels.py` of the SDK name their metrics.
 const INDEX: &str = "drift/psi/";
 const LIVE_ACCURACY: &str = "live/accuracy";
 const LIVE_ROWS: &str = "live/rows";
