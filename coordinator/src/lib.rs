@@ -1,8 +1,7 @@
-//! The coordinator's tokio shell around its pure core.
+//! Start-up of a coordinator, and the duties of the leader.
 //!
-//! [`start`] opens the log and the stores, elects itself, makes the local secrets, starts what a
-//! leader does and serves one port. Architecture invariant: nothing here decides; rules live in
-//! `coordinator-core`, and this crate only performs effects and converts at the edge.
+//! [`start`] opens the log and the stores, creates the local secrets, and serves the APIs and the peer protocol on one
+//! port. Architecture invariant: this crate only performs effects. The rules are in the pure crates below it.
 
 pub mod backup;
 mod config;
@@ -154,19 +153,16 @@ pub async fn start(
     let traffic = traffic::Traffic::default();
     let sign_on = Arc::new(SignOnClient::new(seal.clone()));
     let token_uses = token_uses::TokenUses::default();
-    let loops = leader::run(
-        driver.clone(),
-        hub.clone(),
-        tracking.clone(),
-        traffic.clone(),
-        leader::Access {
-            sign_on: Arc::clone(&sign_on),
-            token_uses: token_uses.clone(),
-            seal: seal.clone(),
-        },
-        config.lease,
-        shutdown.clone(),
-    );
+    let leader = Arc::new(leader::Leader {
+        driver: driver.clone(),
+        hub: hub.clone(),
+        tracking: tracking.clone(),
+        traffic: traffic.clone(),
+        sign_on: Arc::clone(&sign_on),
+        token_uses: token_uses.clone(),
+        seal: seal.clone(),
+        lease: config.lease,
+    });
     let app = App::new(Parts {
         member: member.clone(),
         traffic,
@@ -187,10 +183,10 @@ pub async fn start(
         metrics: config.metrics.clone(),
     });
     let passing_on = to_leader.map(|connector| PassingOn::new(driver.clone(), connector));
-    let mut router = coordinator_api::router(app.clone(), passing_on, coordinator_mlflow::routes());
+    let mut router = router(app.clone(), passing_on, coordinator_mlflow::routes());
     let mut tls = None;
     let mut background = JoinSet::new();
-    background.spawn(loops);
+    background.spawn(leader::run(leader, shutdown.clone()));
     let stop_repair = shutdown.clone();
     background.spawn(async move {
         stop_repair

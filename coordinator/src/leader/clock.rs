@@ -2,25 +2,21 @@
 //! budget's period) does so with the first log entry after it, and this proposes one when none comes.
 //! While runs hold something it also does so each minute, so that the log says until when the platform was at work.
 
+use super::context::{Leader, every};
 use coordinator_core::commands::Command;
-use coordinator_driver::DriverHandle;
-use platform_spec::LEADER;
 use std::time::Duration;
 
 /// Prices and budgets speak of days; a reader of a report does not see half a second.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-pub async fn run(driver: DriverHandle) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+pub async fn run(leader: &Leader) {
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
         let now_us = coordinator_driver::now_us();
-        if !driver.read(|state| state.is_due(now_us) || state.is_still(now_us)) {
+        if !leader.read(|state| state.is_due(now_us) || state.is_still(now_us)) {
             continue;
         }
-        if let Err(error) = driver.propose(LEADER.to_owned(), None, Command::Tick).await {
-            tracing::warn!(%error, "what is due waits for the next look");
-        }
+        leader.propose(Command::Tick).await;
     }
 }

@@ -1,10 +1,9 @@
 //! Exports the outbox to the tracking store, in order, each record once, and then lets the state
 //! forget it. With the store down records wait; scheduling goes on.
 
+use super::context::Leader;
 use coordinator_core::commands::{self, Command};
-use coordinator_driver::DriverHandle;
-use coordinator_tracking::Tracking;
-use platform_spec::{LEADER, OutboxRecord};
+use platform_spec::OutboxRecord;
 use std::time::Duration;
 
 /// Records in one transaction.
@@ -14,11 +13,11 @@ const GATHER: Duration = Duration::from_millis(50);
 /// After the store failed.
 const BACK_OFF: Duration = Duration::from_secs(2);
 
-pub async fn run(driver: DriverHandle, tracking: Tracking) {
-    let mut applied = driver.watch();
+pub async fn run(leader: &Leader) {
+    let mut applied = leader.driver.watch();
     loop {
         applied.borrow_and_update();
-        let (batch, waiting): (Vec<OutboxRecord>, usize) = driver.read(|state| {
+        let (batch, waiting): (Vec<OutboxRecord>, usize) = leader.read(|state| {
             (
                 state.outbox().iter().take(BATCH).cloned().collect(),
                 state.outbox().len(),
@@ -31,12 +30,10 @@ pub async fn run(driver: DriverHandle, tracking: Tracking) {
             }
             continue;
         }
-        match tracking.export(&batch).await {
+        match leader.tracking.export(&batch).await {
             Ok(through) => {
                 let command = Command::AcknowledgeOutbox(commands::AcknowledgeOutbox { through });
-                if let Err(error) = driver.propose_patiently(LEADER, command).await {
-                    tracing::warn!(%error, "the outbox could not be acknowledged; exporting again is harmless");
-                }
+                leader.propose_patiently(command).await;
                 tokio::time::sleep(GATHER).await;
             }
             Err(error) => {

@@ -3,12 +3,12 @@
 //! Leases live in the leader's memory: only their loss is a command. A new leader has heard nobody
 //! yet, so it first waits one full lease and its margin before it believes anyone dead.
 
+use super::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use coordinator_services::agents::sessions::Hub;
-use platform_spec::{LEADER, NodeName, RESULTS_LEVEL, TRUE_END_LEVEL};
+use platform_spec::{NodeName, RESULTS_LEVEL, TRUE_END_LEVEL};
 use std::time::{Duration, Instant};
 
 /// Past its lease a node is given this much more: its agent stops what it must at the lease's end
@@ -18,14 +18,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Most runs have sent everything that they recorded so soon after their end.
 const SENT_WITHIN_US: u64 = 60 * 1_000_000;
 
-pub async fn run(driver: DriverHandle, hub: Hub, lease: Duration) {
+pub(super) async fn run(leader: &Leader) {
     let mut leading_since = Instant::now();
     let mut looked = leading_since;
     // The last entry before the platform was down, where it was.
-    let mut silent_since_us = driver.read(State::time_us);
+    let mut silent_since_us = leader.read(State::time_us);
     let mut looked_us = coordinator_driver::now_us();
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
         let now = Instant::now();
@@ -38,18 +37,18 @@ pub async fn run(driver: DriverHandle, hub: Hub, lease: Duration) {
             tracing::warn!(
                 "the clock was set forward: nodes are asked how long they have held their runs"
             );
-            let nodes: Vec<NodeName> = driver.read(|state| state.nodes().keys().cloned().collect());
-            nodes.iter().for_each(|node| hub.end_session(node));
+            let nodes: Vec<NodeName> = leader.read(|state| state.nodes().keys().cloned().collect());
+            nodes.iter().for_each(|node| leader.hub.end_session(node));
         }
         (looked, looked_us) = (now, now_us);
-        let heard_at = |node: &NodeName| hub.heard_at(node);
+        let heard_at = |node: &NodeName| leader.hub.heard_at(node);
         let clock = LeaseClock {
             now,
             leading_since,
             silent_since_us,
-            lease,
+            lease: leader.lease,
         };
-        let commands = driver.read(|state| due(state, heard_at, &clock, looked_us));
+        let commands = leader.read(|state| due(state, heard_at, &clock, looked_us));
         for command in commands {
             let lost = match &command {
                 Command::LoseNode(commands::LoseNode { node, .. }) => Some(node.clone()),
@@ -58,19 +57,17 @@ pub async fn run(driver: DriverHandle, hub: Hub, lease: Duration) {
             // Before the loss is proposed. A lost node takes runs again when its agent says hello, and one
             // whose session still stood, silent for a while, would never say it.
             if let Some(node) = &lost
-                && !hub.cut_off(node, |heard| is_expired(heard, &clock))
+                && !leader.hub.cut_off(node, |heard| is_expired(heard, &clock))
             {
                 continue;
             }
             if let Some(node) = &lost {
-                note_unsent(&driver, &hub, node, silent_since_us).await;
+                note_unsent(leader, node, silent_since_us).await;
             }
             tracing::warn!(command = command.action(), "a deadline has passed");
-            if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
-                tracing::warn!(%error, "could not be proposed; the next look tries again");
-            }
+            leader.propose(command).await;
             if let Some(node) = &lost {
-                hub.loss_is_settled(node);
+                leader.hub.loss_is_settled(node);
             }
         }
     }
@@ -78,9 +75,9 @@ pub async fn run(driver: DriverHandle, hub: Hub, lease: Duration) {
 
 /// Has the log say what a silent node has not sent, so that whoever leads later can tell: of ended runs what it said, or
 /// where this leader has never heard it, those that ended last; and of live ones all.
-async fn note_unsent(driver: &DriverHandle, hub: &Hub, node: &NodeName, silent_since_us: u64) {
-    let said = hub.unsent_on(node);
-    let unsent = driver.read(|state| {
+async fn note_unsent(leader: &Leader, node: &NodeName, silent_since_us: u64) {
+    let said = leader.hub.unsent_on(node);
+    let unsent = leader.read(|state| {
         let known = state.nodes().get(node)?;
         let since_us = silent_since_us.saturating_sub(SENT_WITHIN_US);
         let mut unsent = said.unwrap_or_else(|| state.ended_on(node, since_us));
@@ -94,9 +91,7 @@ async fn note_unsent(driver: &DriverHandle, hub: &Hub, node: &NodeName, silent_s
         node: node.clone(),
         members,
     });
-    if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
-        tracing::warn!(%node, %error, "what it has not sent could not be noted");
-    }
+    leader.propose(command).await;
 }
 
 /// By what a leader judges leases: never by the wall clock.

@@ -3,7 +3,7 @@
 //!
 //! Takes no hints: whatever was half done when a leader ended is seen by the next.
 
-use coordinator_driver::DriverHandle;
+use super::context::Leader;
 use coordinator_replica::{GroupStatus, MembershipChange};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,19 +20,19 @@ pub enum Step {
     HandOver(u64),
 }
 
-pub async fn run(driver: DriverHandle) {
-    let mut applied = driver.watch();
+pub(super) async fn run(leader: &Leader) {
+    let mut applied = leader.driver.watch();
     loop {
         applied.borrow_and_update();
-        let known: BTreeSet<u64> = driver.read(|state| {
+        let known: BTreeSet<u64> = leader.read(|state| {
             let coordinators = &state.cluster().coordinators;
             coordinators.keys().copied().collect()
         });
-        let Ok(status) = driver.status().await else {
+        let Ok(status) = leader.driver.status().await else {
             return;
         };
         match next_step(&known, &status) {
-            Some(Step::Change(change)) => match driver.change_membership(change).await {
+            Some(Step::Change(change)) => match leader.driver.change_membership(change).await {
                 Ok(_) => {
                     tracing::info!(?change, "the group of coordinators has changed");
                     continue;
@@ -41,7 +41,7 @@ pub async fn run(driver: DriverHandle) {
             },
             Some(Step::HandOver(to)) => {
                 tracing::info!(to, "this coordinator was removed: another leads");
-                let _ = driver.transfer_lead(to);
+                let _ = leader.driver.transfer_lead(to);
             }
             None if known.len() == status.members.len()
                 && status.members.iter().all(|one| one.is_voter) =>

@@ -5,6 +5,7 @@
 //! would miss.
 
 mod clock;
+mod context;
 pub mod decisions;
 mod exporter;
 mod idle;
@@ -18,17 +19,14 @@ mod serving;
 mod sso_refresh;
 mod stalls;
 mod support;
+mod token_uses;
+
+pub(crate) use context::Leader;
 
 use coordinator_driver::DriverHandle;
 use coordinator_services::agents::dispatch;
-use coordinator_services::agents::sessions::Hub;
-use coordinator_services::credentials::encryption::Seal;
-use coordinator_services::credentials::sso::SignOnClient;
-use coordinator_services::credentials::token_uses::TokenUses;
-use coordinator_services::traffic::Traffic;
-use coordinator_tracking::Tracking;
 use futures::FutureExt as _;
-use serving::{alerts, autoscaling, memory, rollouts, traffic};
+use futures::future::BoxFuture;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,40 +36,55 @@ use tokio_util::sync::CancellationToken;
 /// A new leader asks so often whether it may begin.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(5);
 
-/// What the leader needs to look after access tokens, and to reach services outside the platform.
-pub struct Access {
-    /// Renews the tokens of people who have signed on.
-    pub sign_on: Arc<SignOnClient>,
-    /// Last uses that are not in the log yet.
-    pub token_uses: TokenUses,
-    /// Opens the addresses of channels.
-    pub seal: Seal,
-}
+/// A loop that runs as a task of its own for one term.
+type Duty = fn(&Leader) -> BoxFuture<'_, ()>;
+
+const DUTIES: &[Duty] = &[
+    |leader| planner::run(leader).boxed(),
+    |leader| leases::run(leader).boxed(),
+    |leader| membership::run(leader).boxed(),
+    |leader| rules_version::run(leader).boxed(),
+    |leader| sso_refresh::run(leader).boxed(),
+    |leader| token_uses::run(leader).boxed(),
+    |leader| exporter::run(leader).boxed(),
+    |leader| clock::run(leader).boxed(),
+    |leader| support::buddies(leader).boxed(),
+    |leader| support::count(leader).boxed(),
+    |leader| support::expire(leader).boxed(),
+    |leader| decisions::run(leader).boxed(),
+    |leader| serving::rollouts::run(leader).boxed(),
+    |leader| serving::autoscaling::run(leader).boxed(),
+    |leader| serving::traffic::run(leader).boxed(),
+    |leader| serving::alerts::run(leader).boxed(),
+    |leader| serving::memory::run(leader).boxed(),
+    |leader| idle::run(leader).boxed(),
+    |leader| stalls::run(leader).boxed(),
+    |leader| notifications::run(leader).boxed(),
+    |leader| schedules::run(leader).boxed(),
+    |leader| schedules::collect_checks(leader).boxed(),
+    |leader| dispatch::run(leader.driver.clone(), leader.hub.clone()).boxed(),
+    |leader| leader.hub.renew_leases(|| leads(&leader.driver)).boxed(),
+];
 
 /// Leads whenever this coordinator is the leader, until `shutdown`. Each term begins anew: nothing that
 /// an earlier one believed of agents holds.
-pub async fn run(
-    driver: DriverHandle,
-    hub: Hub,
-    tracking: Tracking,
-    traffic: Traffic,
-    access: Access,
-    lease: Duration,
-    shutdown: CancellationToken,
-) {
-    let mut led_term = driver.watch_led_term();
+pub(crate) async fn run(leader: Arc<Leader>, shutdown: CancellationToken) {
+    let mut led_term = leader.driver.watch_led_term();
     loop {
         let term = *led_term.borrow_and_update();
-        if term.is_some() && leads(&driver).await {
+        if term.is_some() && leads(&leader.driver).await {
             let ends = shutdown.child_token();
-            let mut loops = start(&driver, &hub, &tracking, &traffic, &access, lease, &ends);
+            let mut loops = JoinSet::new();
+            for &duty in DUTIES {
+                loops.spawn(run_duty(duty, Arc::clone(&leader), ends.clone()));
+            }
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 _ = led_term.changed() => {}
             }
             ends.cancel();
             while loops.join_next().await.is_some() {}
-            hub.cut_off_all();
+            leader.hub.cut_off_all();
         } else {
             tokio::select! {
                 () = shutdown.cancelled() => {}
@@ -93,93 +106,8 @@ async fn leads(driver: &DriverHandle) -> bool {
     driver.linearize().await.is_ok()
 }
 
-fn start(
-    driver: &DriverHandle,
-    hub: &Hub,
-    tracking: &Tracking,
-    traffic: &Traffic,
-    access: &Access,
-    lease: Duration,
-    shutdown: &CancellationToken,
-) -> JoinSet<()> {
-    let mut loops = JoinSet::new();
-    loops.spawn(until(shutdown.clone(), planner::run(driver.clone())));
-    loops.spawn(until(
-        shutdown.clone(),
-        dispatch::run(driver.clone(), hub.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        leases::run(driver.clone(), hub.clone(), lease),
-    ));
-    let (renewing, renewed) = (driver.clone(), hub.clone());
-    loops.spawn(until(shutdown.clone(), async move {
-        renewed.renew_leases(|| leads(&renewing)).await;
-    }));
-    loops.spawn(until(shutdown.clone(), membership::run(driver.clone())));
-    loops.spawn(until(shutdown.clone(), rules_version::run(driver.clone())));
-    loops.spawn(until(
-        shutdown.clone(),
-        sso_refresh::run(driver.clone(), Arc::clone(&access.sign_on)),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        access.token_uses.clone().store(driver.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        exporter::run(driver.clone(), tracking.clone()),
-    ));
-    loops.spawn(until(shutdown.clone(), clock::run(driver.clone())));
-    loops.spawn(until(shutdown.clone(), support::buddies(driver.clone())));
-    loops.spawn(until(
-        shutdown.clone(),
-        support::count(driver.clone(), tracking.clone()),
-    ));
-    loops.spawn(until(shutdown.clone(), support::expire(tracking.clone())));
-    loops.spawn(until(shutdown.clone(), decisions::run(driver.clone())));
-    loops.spawn(until(
-        shutdown.clone(),
-        rollouts::run(driver.clone(), traffic.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        autoscaling::run(driver.clone(), hub.clone(), traffic.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        traffic::run(driver.clone(), traffic.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        idle::run(driver.clone(), hub.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        stalls::run(driver.clone(), hub.clone(), tracking.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        alerts::run(driver.clone(), tracking.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        memory::run(driver.clone(), tracking.clone()),
-    ));
-    loops.spawn(until(
-        shutdown.clone(),
-        notifications::run(driver.clone(), access.seal.clone()),
-    ));
-    loops.spawn(until(shutdown.clone(), schedules::run(driver.clone())));
-    loops.spawn(until(
-        shutdown.clone(),
-        schedules::collect_checks(driver.clone(), tracking.clone()),
-    ));
-    loops
-}
-
-async fn until(shutdown: CancellationToken, work: impl Future<Output = ()>) {
-    let work = AssertUnwindSafe(work).catch_unwind();
+async fn run_duty(duty: Duty, leader: Arc<Leader>, shutdown: CancellationToken) {
+    let work = AssertUnwindSafe(duty(&leader)).catch_unwind();
     tokio::select! {
         () = shutdown.cancelled() => {}
         ended = work => if ended.is_err() {

@@ -1,27 +1,26 @@
 //! Plans whenever the state has changed, or the plan said to look again, and proposes what it says.
 //! Before that it lets the time pass for what is due by it alone: runs held back, start deadlines.
 
+use super::context::Leader;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
-use coordinator_driver::DriverHandle;
 use coordinator_scheduler::{Plan, Planner, decisions};
 use coordinator_services::decisions::{VERSION, keep};
-use platform_spec::LEADER;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// After a plan of which nothing was accepted: a clock that went back, or a change that came between.
 const REFUSED_AGAIN_US: u64 = 100_000;
 
-pub async fn run(driver: DriverHandle) {
-    let mut applied = driver.watch();
+pub async fn run(leader: &Leader) {
+    let mut applied = leader.driver.watch();
     let mut planner = Planner::default();
     loop {
         applied.borrow_and_update();
-        let due_us = pass_time(&driver).await;
+        let due_us = pass_time(leader).await;
         let started = Instant::now();
         let now_us = coordinator_driver::now_us();
-        let (plan, mut decisions) = driver.read(|state| {
+        let (plan, mut decisions) = leader.read(|state| {
             let now_us = now_us.max(state.time_us());
             let plan = planner.plan(state, now_us);
             let decisions = decisions::of_plan(state, now_us, &plan, VERSION);
@@ -56,22 +55,17 @@ pub async fn run(driver: DriverHandle) {
         }
         let mut changed_something = false;
         for command in commands {
-            match driver.propose(LEADER.to_owned(), None, command).await {
-                Ok(applied) => {
-                    changed_something |= applied.events.iter().any(Event::is_change);
-                    for event in applied.events.iter().filter(|event| !event.is_change()) {
-                        tracing::warn!(?event, "a fresh plan was refused in part");
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(%error, ?planned, "a plan could not be proposed; the next change plans anew");
-                    break;
-                }
+            let Some(applied) = leader.propose(command).await else {
+                break;
+            };
+            changed_something |= applied.events.iter().any(Event::is_change);
+            for event in applied.events.iter().filter(|event| !event.is_change()) {
+                tracing::warn!(?event, "a fresh plan was refused in part");
             }
         }
-        driver.read(|state| decisions.retain(|made| decisions::came_to_pass(state, made)));
+        leader.read(|state| decisions.retain(|made| decisions::came_to_pass(state, made)));
         // The next plan does not wait for the books.
-        let books = driver.clone();
+        let books = leader.driver.clone();
         tokio::spawn(async move { keep(&books, decisions).await });
         tracing::debug!(placed = planned.0, preempted = planned.1, "plan applied");
         // A plan that changed nothing would be made again at once, and again: one log entry each.
@@ -85,17 +79,15 @@ pub async fn run(driver: DriverHandle) {
 }
 
 /// Lets the state know the time when something is due by it, and says when the next such thing is.
-async fn pass_time(driver: &DriverHandle) -> Option<u64> {
+async fn pass_time(leader: &Leader) -> Option<u64> {
     let now_us = coordinator_driver::now_us();
-    let due_us = driver.read(|state| state.next_due_us())?;
+    let due_us = leader.read(|state| state.next_due_us())?;
     if due_us > now_us {
         return Some(due_us);
     }
-    if let Err(error) = driver.propose(LEADER.to_owned(), None, Command::Tick).await {
-        tracing::warn!(%error, "the time could not be passed on; the next look tries again");
-    }
+    leader.propose(Command::Tick).await;
     // A clock that went back after this look would make one entry after another.
-    let next_us = driver.read(|state| state.next_due_us())?;
+    let next_us = leader.read(|state| state.next_due_us())?;
     Some(next_us.max(now_us + REFUSED_AGAIN_US))
 }
 

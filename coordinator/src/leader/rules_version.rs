@@ -1,30 +1,27 @@
 //! Has entries applied by the newest rules that every coordinator supports. After an upgrade that is once the last of
 //! them has started with the new program.
 
+use super::context::Leader;
 use coordinator_core::commands::{AdoptRules, Command};
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use platform_spec::{FEATURE_LEVEL, LEADER, RULES_LEVEL};
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-pub async fn run(driver: DriverHandle) {
-    let mut applied = driver.watch();
+pub async fn run(leader: &Leader) {
+    let mut applied = leader.driver.watch();
     loop {
         applied.borrow_and_update();
-        let (rules, due) = driver.read(|state| (state.rules(), due(state)));
+        let (rules, due) = leader.read(|state| (state.rules(), due(state)));
         if rules >= FEATURE_LEVEL {
             return;
         }
         if let Some(level) = due {
             let command = Command::AdoptRules(AdoptRules { level });
-            match driver.propose(LEADER.to_owned(), None, command).await {
-                Ok(_) => tracing::info!(level, "the log follows the rules of a newer level"),
-                Err(error) => {
-                    tracing::warn!(%error, level, "newer rules wait for the next try");
-                    tokio::time::sleep(RETRY_AFTER).await;
-                }
+            match leader.propose(command).await {
+                Some(_) => tracing::info!(level, "the log follows the rules of a newer level"),
+                None => tokio::time::sleep(RETRY_AFTER).await,
             }
         } else if applied.changed().await.is_err() {
             return;

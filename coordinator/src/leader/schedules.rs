@@ -1,15 +1,14 @@
 //! Drives schedules: notes their times, checks their data, starts their runs, and pauses those that cannot go on.
 
+use super::context::{Leader, every};
 use coordinator_core::commands::{
     ChangeSchedule, CheckData, Command, NoteFingerprint, NoteTimes, ScheduleChange, StartScheduled,
 };
 use coordinator_core::runs::{RunOutcome, RunPhase};
 use coordinator_core::schedules::{FINGERPRINT_TAG, Schedule, ScheduleKey};
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use coordinator_services::cron::Calendar;
-use coordinator_tracking::Tracking;
-use platform_spec::{LEADER, PEOPLE_LEVEL, RunId};
+use platform_spec::{PEOPLE_LEVEL, RunId};
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -18,29 +17,18 @@ const RESULT_WITHIN_US: u64 = 600 * 1_000_000;
 /// Longest fingerprint that enters the log. The tag is written by a user's run.
 const LONGEST_FINGERPRINT: usize = 128;
 
-pub async fn run(driver: DriverHandle) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+pub async fn run(leader: &Leader) {
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
         let now_us = coordinator_driver::now_us();
-        let commands: Vec<Command> = driver.read(|state| {
+        let commands: Vec<Command> = leader.read(|state| {
             let next = |(key, schedule)| next_command(state, key, schedule, now_us);
             state.schedules().filter_map(next).collect()
         });
         // Together, so that they share one write to the disk.
-        futures::future::join_all(
-            commands
-                .into_iter()
-                .map(|command| propose(&driver, command)),
-        )
-        .await;
-    }
-}
-
-async fn propose(driver: &DriverHandle, command: Command) {
-    if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
-        tracing::warn!(%error, "a schedule could not be advanced; the next look tries again");
+        futures::future::join_all(commands.into_iter().map(|command| leader.propose(command)))
+            .await;
     }
 }
 
@@ -93,15 +81,14 @@ fn next_command(
 
 /// Brings the results of checks from the tracking store into the log. It is a loop of its own, so that a store which is
 /// down delays no cron time.
-pub async fn collect_checks(driver: DriverHandle, tracking: Tracking) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+pub async fn collect_checks(leader: &Leader) {
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
-        for (key, run, succeeded_us) in driver.read(ended_checks) {
+        for (key, run, succeeded_us) in leader.read(ended_checks) {
             let mut fingerprint = None;
             if let Some(succeeded_us) = succeeded_us {
-                let Ok(tracked) = tracking.run(&run.to_string()).await else {
+                let Ok(tracked) = leader.tracking.run(&run.to_string()).await else {
                     continue;
                 };
                 fingerprint =
@@ -113,15 +100,13 @@ pub async fn collect_checks(driver: DriverHandle, tracking: Tracking) {
                     continue;
                 }
             }
-            propose(
-                &driver,
-                Command::NoteFingerprint(NoteFingerprint {
+            leader
+                .propose(Command::NoteFingerprint(NoteFingerprint {
                     key,
                     run,
                     fingerprint,
-                }),
-            )
-            .await;
+                }))
+                .await;
         }
     }
 }

@@ -1,15 +1,14 @@
 //! Asks the provider about everybody who has signed on, halfway through the life of their tokens. Its answer extends the
 //! tokens, changes their tenant and role, or ends them. While it gives none, the tokens expire.
 
+use super::context::Leader;
 use coordinator_core::commands::{Command, EndAccess, RenewAccount};
 use coordinator_core::sso::Account;
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
-use coordinator_services::credentials::sso::{Sealed, SignOnClient, profile};
+use coordinator_services::credentials::sso::{Sealed, profile};
 use futures::StreamExt as _;
-use platform_spec::{LEADER, UserName};
+use platform_spec::UserName;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -18,16 +17,15 @@ const AT_ONCE: usize = 8;
 /// After a failure the next try is this part of a token's life later: ten tries fit before the token expires.
 const TRIES_PER_LIFE: u64 = 20;
 
-pub async fn run(driver: DriverHandle, client: Arc<SignOnClient>) {
+pub async fn run(leader: &Leader) {
     let mut tried_us = BTreeMap::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let now_us = coordinator_driver::now_us();
-        let due = driver.read(|state| due(state, &tried_us, now_us));
+        let due = leader.read(|state| due(state, &tried_us, now_us));
         tried_us.extend(due.iter().map(|user| (user.clone(), now_us)));
-        let (driver, client) = (&driver, &*client);
         let renewals = futures::stream::iter(due).for_each_concurrent(AT_ONCE, |user| async move {
-            if let Err(why) = renew(driver, client, &user).await {
+            if let Err(why) = renew(leader, &user).await {
                 tracing::warn!(%user, why, "sign-on was not renewed; the leader will try again");
             }
         });
@@ -50,13 +48,10 @@ fn due(state: &State, tried_us: &BTreeMap<UserName, u64>, now_us: u64) -> Vec<Us
     due.map(|account| account.user.clone()).collect()
 }
 
-async fn renew(
-    driver: &DriverHandle,
-    client: &SignOnClient,
-    user: &UserName,
-) -> Result<(), String> {
+async fn renew(leader: &Leader, user: &UserName) -> Result<(), String> {
+    let client = &leader.sign_on;
     let (account, registered) =
-        driver.read(|state| (state.account(user).cloned(), client.registration(state)));
+        leader.read(|state| (state.account(user).cloned(), client.registration(state)));
     let account = account.map_err(|refusal| refusal.message)?;
     let (settings, registration) = registered.map_err(|refusal| refusal.message)?;
     let Some(sealed) = &account.sealed_refresh else {
@@ -73,7 +68,8 @@ async fn renew(
     let what = Sealed::RefreshToken(&account.subject);
     let Some(refresh_token) = client.open(&settings, what, sealed) else {
         let reason = "the refresh token belongs to another client id or another cluster";
-        return propose(driver, end(reason.to_owned())).await;
+        leader.propose(end(reason.to_owned())).await;
+        return Ok(());
     };
     let refreshed = client
         .provider
@@ -82,7 +78,8 @@ async fn renew(
     let (profile, failure) = match refreshed.person {
         Ok(person) => (Some(profile(person)), None),
         Err(error) if error.refuses_person() => {
-            return propose(driver, end(error.to_string())).await;
+            leader.propose(end(error.to_string())).await;
+            return Ok(());
         }
         Err(error) => (None, Some(error.to_string())),
     };
@@ -99,13 +96,8 @@ async fn renew(
             profile,
             sealed_refresh,
         };
-        propose(driver, Command::RenewAccount(renewal)).await?;
+        // The state rejects this if the person has signed on again meanwhile, which needs no handling.
+        leader.propose(Command::RenewAccount(renewal)).await;
     }
     failure.map_or(Ok(()), Err)
-}
-
-/// The state refuses the command if the person has signed on again meanwhile. That needs no handling.
-async fn propose(driver: &DriverHandle, command: Command) -> Result<(), String> {
-    let applied = driver.propose(LEADER, None, command).await;
-    applied.map(drop).map_err(|error| error.to_string())
 }

@@ -1,13 +1,12 @@
 //! Passes the activity that nodes report to the stall rule, and proposes what it finds.
 
+use super::context::Leader;
 use coordinator_core::commands::Command;
 use coordinator_core::runs::Run;
-use coordinator_driver::DriverHandle;
 use coordinator_scheduler::monitors::stalls::{self, Activity};
 use coordinator_services::agents::convert::key_from_proto;
-use coordinator_services::agents::sessions::Hub;
 use coordinator_tracking::Tracking;
-use platform_spec::{LEADER, RunId};
+use platform_spec::RunId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -15,10 +14,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Agents report every second.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(5);
 
-pub async fn run(driver: DriverHandle, hub: Hub, tracking: Tracking) {
+pub async fn run(leader: &Leader) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let reports = hub.activity(MAX_REPORT_AGE);
+        let reports = leader.hub.activity(MAX_REPORT_AGE);
         let mut activity = BTreeMap::new();
         for (node, members) in &reports {
             activity.extend(members.iter().filter_map(|member| {
@@ -43,7 +42,7 @@ pub async fn run(driver: DriverHandle, hub: Hub, tracking: Tracking) {
                 })
             })
         };
-        let suspects: Vec<RunId> = driver.read(|state| {
+        let suspects: Vec<RunId> = leader.read(|state| {
             let is_suspect =
                 |run: &&Run| run.stall_notice().is_some() || check(run, u64::MAX).is_some();
             state
@@ -53,19 +52,14 @@ pub async fn run(driver: DriverHandle, hub: Hub, tracking: Tracking) {
                 .collect()
         });
         for id in suspects {
-            let max_quiet_us = since_last_metric_us(&tracking, id)
+            let max_quiet_us = since_last_metric_us(&leader.tracking, id)
                 .await
                 .unwrap_or(u64::MAX);
-            let Some(note) = driver.read(|state| check(state.runs().get(&id)?, max_quiet_us))
+            let Some(note) = leader.read(|state| check(state.runs().get(&id)?, max_quiet_us))
             else {
                 continue;
             };
-            if let Err(error) = driver
-                .propose(LEADER.to_owned(), None, Command::NoteStall(note))
-                .await
-            {
-                tracing::warn!(%error, "cannot record a stall; retrying");
-            }
+            leader.propose(Command::NoteStall(note)).await;
         }
     }
 }

@@ -3,19 +3,18 @@
 //! All of it is derived from the last week of the state. A new leader finds the same again, which changes nothing: an event
 //! is stored once, and the key of a notification is taken once.
 
+use super::context::Leader;
 use coordinator_admission::policy::Role;
 use coordinator_core::commands::{ChangeSupport, Command, Notify};
 use coordinator_core::deployments::{Release, ReleasePhase, ReleaseStep};
 use coordinator_core::notifications::{Audience, Topic};
 use coordinator_core::runs::{EndKind, MemberEnd, RunOutcome, RunPhase};
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use coordinator_reports::friction::{FrictionCause, FrictionEvent};
 use coordinator_services::support::calendar::WEEK_US;
 use coordinator_services::support::newcomers::{self, Person};
 use coordinator_services::support::{friction, help_requests};
-use coordinator_tracking::Tracking;
-use platform_spec::{LEADER, PEOPLE_LEVEL, RunId, UserName};
+use platform_spec::{PEOPLE_LEVEL, RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
@@ -27,32 +26,27 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
 const RUNS_AT_ONCE: usize = 20_000;
 
 /// Assigns buddies and notifies them.
-pub async fn buddies(driver: DriverHandle) {
+pub async fn buddies(leader: &Leader) {
     let mut sent = BTreeSet::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         // One at a time, because each pairing changes who is least busy.
         while let Some(change) =
-            driver.read(|state| assignment(state, coordinator_driver::now_us()))
+            leader.read(|state| assignment(state, coordinator_driver::now_us()))
         {
-            if driver
-                .propose(LEADER, None, Command::ChangeSupport(change))
+            if leader
+                .propose(Command::ChangeSupport(change))
                 .await
-                .is_err()
+                .is_none()
             {
                 break;
             }
         }
-        let due = driver.read(|state| notifications(state, coordinator_driver::now_us()));
+        let due = leader.read(|state| notifications(state, coordinator_driver::now_us()));
         sent.retain(|key| due.iter().any(|notify| notify.key == *key));
         for notify in due {
             let key = notify.key.clone();
-            if !sent.contains(&key)
-                && driver
-                    .propose(LEADER, None, Command::Notify(notify))
-                    .await
-                    .is_ok()
-            {
+            if !sent.contains(&key) && leader.propose(Command::Notify(notify)).await.is_some() {
                 sent.insert(key);
             }
         }
@@ -148,12 +142,12 @@ fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
 }
 
 /// Stores the friction that only the state shows. While the tracking store is down, the next look tries again.
-pub async fn count(driver: DriverHandle, tracking: Tracking) {
+pub async fn count(leader: &Leader) {
     let (mut first_runs, mut stored) = (FirstRuns::default(), BTreeSet::new());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let now_us = coordinator_driver::now_us();
-        let mut found = driver.read(|state| {
+        let mut found = leader.read(|state| {
             let mut found = first_runs.failed(state);
             found.extend(abandoned(state));
             found
@@ -163,9 +157,14 @@ pub async fn count(driver: DriverHandle, tracking: Tracking) {
         for one in found {
             let (user, event) = &one;
             if !stored.contains(&one)
-                && friction::record(&driver, &tracking, user.as_str(), vec![event.clone()])
-                    .await
-                    .is_ok()
+                && friction::record(
+                    &leader.driver,
+                    &leader.tracking,
+                    user.as_str(),
+                    vec![event.clone()],
+                )
+                .await
+                .is_ok()
             {
                 stored.insert(one);
             }
@@ -174,12 +173,12 @@ pub async fn count(driver: DriverHandle, tracking: Tracking) {
 }
 
 /// Deletes expired friction and requests for help.
-pub async fn expire(tracking: Tracking) {
+pub async fn expire(leader: &Leader) {
     loop {
         tokio::time::sleep(EXPIRE_EVERY).await;
         let now_us = coordinator_driver::now_us();
-        let of_friction = friction::expire(&tracking, now_us).await;
-        if let Err(error) = of_friction.and(help_requests::expire(&tracking, now_us).await) {
+        let of_friction = friction::expire(&leader.tracking, now_us).await;
+        if let Err(error) = of_friction.and(help_requests::expire(&leader.tracking, now_us).await) {
             tracing::warn!(%error, "expired friction and requests for help could not be deleted");
         }
     }

@@ -1,14 +1,9 @@
 //! When each token was last used. Requests note it in memory; the log gets it about once an hour for each token.
 
-use coordinator_core::commands::{Command, NoteTokenUses};
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
-use platform_spec::{LEADER, PEOPLE_LEVEL};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-const STORE_EVERY: Duration = Duration::from_secs(60);
 /// After a restart or a change of leader, a last use can appear earlier than it was by this much.
 const PRECISION_US: u64 = 3_600 * 1_000_000;
 
@@ -34,7 +29,11 @@ impl TokenUses {
 
     /// The uses to store now: the first of a token, one that is much newer than the stored one, and the last of a token
     /// that has gone quiet.
-    fn due(&self, stored_us: &dyn Fn(&str) -> Option<u64>, now_us: u64) -> BTreeMap<String, u64> {
+    pub fn due(
+        &self,
+        stored_us: &dyn Fn(&str) -> Option<u64>,
+        now_us: u64,
+    ) -> BTreeMap<String, u64> {
         let mut due = BTreeMap::new();
         self.lock().retain(|token, used_us| {
             let is_due =
@@ -45,27 +44,6 @@ impl TokenUses {
             !is_due
         });
         due
-    }
-
-    /// Writes uses to the log, for as long as this coordinator leads.
-    pub async fn store(self, driver: DriverHandle) {
-        loop {
-            tokio::time::sleep(STORE_EVERY).await;
-            let used_us = driver.read(|state| match state.cluster().supports(PEOPLE_LEVEL) {
-                true => self.due(
-                    &|token| state.last_use_us(token),
-                    coordinator_driver::now_us(),
-                ),
-                false => BTreeMap::new(),
-            });
-            if used_us.is_empty() {
-                continue;
-            }
-            let command = Command::NoteTokenUses(NoteTokenUses { used_us });
-            if let Err(error) = driver.propose(LEADER, None, command).await {
-                tracing::warn!(%error, "the last use of tokens could not be stored");
-            }
-        }
     }
 }
 

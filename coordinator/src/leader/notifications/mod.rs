@@ -3,15 +3,13 @@
 //! A message is composed in the log before its first try, and removed by the log after the receiver has accepted it. A
 //! leader that dies in between leaves it to the next, which sends the same message again.
 
+use super::context::{Leader, every};
 use coordinator_core::commands::{Command, ComposeMessage, NoteDelivery};
 use coordinator_core::notifications::{Channel, cut_to};
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use coordinator_services::channels::{self, Receiver};
-use coordinator_services::credentials::encryption::Seal;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use platform_spec::LEADER;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -94,17 +92,15 @@ fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Comma
     }))
 }
 
-pub async fn run(driver: DriverHandle, seal: Seal) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+pub async fn run(leader: &Leader) {
+    let mut ticks = every(LOOK_EVERY);
     let mut pacing = Pacing::default();
     let mut tries = FuturesUnordered::new();
-    let (driver, seal) = (&driver, &seal);
     loop {
         tokio::select! {
             _ = ticks.tick() => {
-                let due = driver.read(|state| pacing.begin(state, coordinator_driver::now_us()));
-                tries.extend(due.into_iter().map(|id| async move { (id, deliver(driver, seal, id).await) }));
+                let due = leader.read(|state| pacing.begin(state, coordinator_driver::now_us()));
+                tries.extend(due.into_iter().map(|id| async move { (id, deliver(leader, id).await) }));
             }
             Some((id, delivered)) = tries.next() => pacing.end(id, delivered.is_some(), coordinator_driver::now_us()),
         }
@@ -112,23 +108,21 @@ pub async fn run(driver: DriverHandle, seal: Seal) {
 }
 
 /// One try. `Some` if the receiver has accepted the message and the log has recorded that.
-async fn deliver(driver: &DriverHandle, seal: &Seal, id: u64) -> Option<()> {
+async fn deliver(leader: &Leader, id: u64) -> Option<()> {
     let is_composed =
         |state: &State| Some(state.notifications().channel(id)?.queue.sending.is_some());
-    if driver.read(is_composed)? {
+    if leader.read(is_composed)? {
         // A leader that was replaced without knowing it must not repeat an old message after newer ones.
-        driver.linearize().await.ok()?;
+        leader.driver.linearize().await.ok()?;
     } else {
-        propose(
-            driver,
-            Command::ComposeMessage(ComposeMessage { channel: id }),
-        )
-        .await?;
+        leader
+            .propose(Command::ComposeMessage(ComposeMessage { channel: id }))
+            .await?;
     }
-    let (message, receiver) = driver.read(|state| {
+    let (message, receiver) = leader.read(|state| {
         let channel = state.notifications().channel(id)?;
         let message = channels::message(channel.queue.sending.as_ref()?);
-        Some((message, Receiver::of(state, seal, channel)))
+        Some((message, Receiver::of(state, &leader.seal, channel)))
     })?;
     let sent = receiver.send(&message).await;
     let outcome = if sent.is_ok() { "delivered" } else { "failed" };
@@ -139,19 +133,11 @@ async fn deliver(driver: &DriverHandle, seal: &Seal, id: u64) -> Option<()> {
     });
     let error = error.map(|error| cut_to(&error, LONGEST_ERROR_BYTES));
     let command =
-        driver.read(|state| record(state.notifications().channel(id)?, message.key, error));
+        leader.read(|state| record(state.notifications().channel(id)?, message.key, error));
     if let Some(command) = command {
-        propose(driver, command).await?;
+        leader.propose(command).await?;
     }
     sent.ok()
-}
-
-async fn propose(driver: &DriverHandle, command: Command) -> Option<()> {
-    let applied = driver.propose(LEADER, None, command).await;
-    if let Err(error) = &applied {
-        tracing::warn!(%error, "a step of a notification could not be recorded; it is tried again");
-    }
-    applied.ok().map(drop)
 }
 
 #[cfg(test)]

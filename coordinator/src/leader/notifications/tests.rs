@@ -6,6 +6,7 @@ use coordinator_core::notifications::{
     Audience, ChannelKey, ChannelMessage, ChannelOwner, ChannelTarget, Topic,
 };
 use coordinator_core::state::Event;
+use platform_spec::LEADER;
 use std::ops::Range;
 
 /// What an endpoint does with a request.

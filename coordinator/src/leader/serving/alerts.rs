@@ -3,13 +3,13 @@
 //! Replicas measure both and record them as metrics of their runs. A look needs the tracking store; while that is down
 //! nothing is said, and nothing else waits.
 
+use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{Command, NoteAccuracy, NoteDrift};
 use coordinator_core::deployments::ReleasePhase;
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use coordinator_scheduler::monitors::accuracy::{self, Measured};
 use coordinator_tracking::Tracking;
-use platform_spec::{HEALTH_LEVEL, LEADER, ModelName, PIPELINES_LEVEL, RunId};
+use platform_spec::{HEALTH_LEVEL, ModelName, PIPELINES_LEVEL, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -36,22 +36,19 @@ struct Watched {
     expected_accuracy: Option<f64>,
 }
 
-pub async fn run(driver: DriverHandle, tracking: Tracking) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+pub async fn run(leader: &Leader) {
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
-        for release in driver.read(watched) {
-            let Some(replicas) = newest_metrics(&tracking, &release.runs).await else {
+        for release in leader.read(watched) {
+            let Some(replicas) = newest_metrics(&leader.tracking, &release.runs).await else {
                 continue;
             };
             for command in [release.drift(&replicas), release.accuracy(&replicas)]
                 .into_iter()
                 .flatten()
             {
-                if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
-                    tracing::warn!(%error, "an alert could not be noted; the next look tries again");
-                }
+                leader.propose(command).await;
             }
         }
     }

@@ -2,13 +2,11 @@
 //!
 //! How many that are is decided in the core; this only looks each second at what gateways tell, and agents of GPUs.
 
+use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use coordinator_scheduler::monitors::autoscale::{Bounds, Load, Scaler};
-use coordinator_services::agents::sessions::Hub;
-use coordinator_services::traffic::Traffic;
-use platform_spec::{DeviceId, LEADER, ModelName, NodeName};
+use platform_spec::{DeviceId, ModelName, NodeName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,20 +22,19 @@ struct Scaled {
     bounds: Bounds,
 }
 
-pub async fn run(driver: DriverHandle, hub: Hub, traffic: Traffic) {
+pub async fn run(leader: &Leader) {
     let mut scalers: BTreeMap<(ModelName, u64), Scaler> = BTreeMap::new();
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
-        let releases = driver.read(scaled);
+        let releases = leader.read(scaled);
         scalers.retain(|release, _| releases.contains_key(release));
         for ((model, version), release) in releases {
             let load = Load {
                 ready: release.ready,
-                in_flight: traffic.in_flight(&model, version),
-                answered: traffic.requests(&model, version),
-                gpu_percent: hub.busy_percent(&release.devices),
+                in_flight: leader.traffic.in_flight(&model, version),
+                answered: leader.traffic.requests(&model, version),
+                gpu_percent: leader.hub.busy_percent(&release.devices),
             };
             let scaler = scalers.entry((model.clone(), version)).or_default();
             let looked = scaler.look(
@@ -54,9 +51,7 @@ pub async fn run(driver: DriverHandle, hub: Hub, traffic: Traffic) {
                 version,
                 replicas,
             });
-            if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
-                tracing::warn!(%error, "a release was not scaled; the next look tries again");
-            }
+            leader.propose(command).await;
         }
     }
 }

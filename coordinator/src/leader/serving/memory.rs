@@ -3,10 +3,10 @@
 //! The run that tries a model records it as a metric. Where the tracking store does not have it in time, replicas start
 //! with the default.
 
+use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
-use coordinator_driver::DriverHandle;
 use coordinator_tracking::Tracking;
-use platform_spec::{LEADER, ModelName, RunId};
+use platform_spec::{ModelName, RunId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -16,13 +16,12 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(10);
 /// As `server/check.py` of the SDK names it.
 const MEMORY: &str = "memory_mib";
 
-pub async fn run(driver: DriverHandle, tracking: Tracking) {
+pub async fn run(leader: &Leader) {
     let mut since: BTreeMap<RunId, Instant> = BTreeMap::new();
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
-        let unmeasured: Vec<(ModelName, u64, RunId)> = driver.read(|state| {
+        let unmeasured: Vec<(ModelName, u64, RunId)> = leader.read(|state| {
             let unmeasured = state.unmeasured();
             unmeasured
                 .map(|(model, version, run)| (model.clone(), version, run))
@@ -31,7 +30,7 @@ pub async fn run(driver: DriverHandle, tracking: Tracking) {
         since.retain(|run, _| unmeasured.iter().any(|(_, _, other)| other == run));
         for (model, version, run) in unmeasured {
             let began = *since.entry(run).or_insert_with(Instant::now);
-            let measured = measured_mib(&tracking, run).await;
+            let measured = measured_mib(&leader.tracking, run).await;
             if measured.is_none() && began.elapsed() < KNOWN_WITHIN {
                 continue;
             }
@@ -40,9 +39,7 @@ pub async fn run(driver: DriverHandle, tracking: Tracking) {
                 version,
                 memory_mib: measured.unwrap_or(0),
             });
-            if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
-                tracing::warn!(%error, "a model's memory could not be noted; the next look tries again");
-            }
+            leader.propose(command).await;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The leader's duties for served models.
 
-pub(crate) mod alerts;
-pub(crate) mod autoscaling;
-pub(crate) mod memory;
-pub(crate) mod rollouts;
-pub(crate) mod traffic;
+pub mod alerts;
+pub mod autoscaling;
+pub mod memory;
+pub mod rollouts;
+pub mod traffic;

@@ -3,13 +3,12 @@
 //! Whether enough was seen, and what it means, is decided in the core; this only compares what was answered
 //! since each release has had its part of the requests.
 
+use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::ReleasePhase;
 use coordinator_core::state::State;
-use coordinator_driver::DriverHandle;
 use coordinator_scheduler::monitors::canary::{Answered, judge, judge_by_time};
-use coordinator_services::traffic::Traffic;
-use platform_spec::{LEADER, ModelName};
+use platform_spec::ModelName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -26,18 +25,17 @@ struct Trial {
     since_us: u64,
 }
 
-pub async fn run(driver: DriverHandle, traffic: Traffic) {
+pub async fn run(leader: &Leader) {
     let mut begun: BTreeMap<Trial, (Instant, Answered, Answered)> = BTreeMap::new();
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = every(LOOK_EVERY);
     loop {
         ticks.tick().await;
-        let trials = driver.read(trials);
+        let trials = leader.read(trials);
         begun.retain(|trial, _| trials.contains(trial));
         for trial in trials {
             let seen = (
-                traffic.answered(&trial.model, trial.version),
-                traffic.answered(&trial.model, trial.rival),
+                leader.traffic.answered(&trial.model, trial.version),
+                leader.traffic.answered(&trial.model, trial.rival),
             );
             let Some((began, canary, rival)) = begun.get(&trial) else {
                 begun.insert(trial, (Instant::now(), seen.0, seen.1));
@@ -49,7 +47,7 @@ pub async fn run(driver: DriverHandle, traffic: Traffic) {
                     &canary,
                     &rival,
                     began.elapsed().as_secs(),
-                    !traffic.is_cut_off(),
+                    !leader.traffic.is_cut_off(),
                 )
             });
             let Some(judged) = judged else {
@@ -62,9 +60,7 @@ pub async fn run(driver: DriverHandle, traffic: Traffic) {
                 is_good: judged.is_good,
                 seen: judged.seen,
             });
-            if let Err(error) = driver.propose(LEADER.to_owned(), None, command).await {
-                tracing::warn!(%error, "a release on trial could not be judged; the next look tries again");
-            }
+            leader.propose(command).await;
         }
     }
 }

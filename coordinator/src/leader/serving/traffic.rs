@@ -1,25 +1,24 @@
 //! Keeps each minute what served models were asked, on its way to the books: what answered at some time is then
 //! known from the requests themselves, and not from what should have.
 
+use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
-use coordinator_driver::DriverHandle;
 use coordinator_scheduler::monitors::canary::Answered;
-use coordinator_services::traffic::Traffic;
-use platform_spec::{LEADER, ModelName, TrafficRow};
+use platform_spec::{ModelName, TrafficRow};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub async fn run(driver: DriverHandle, traffic: Traffic) {
+pub async fn run(leader: &Leader) {
     let mut before: BTreeMap<(ModelName, u64), Answered> = BTreeMap::new();
     let mut from_us = coordinator_driver::now_us();
-    let mut minutes = tokio::time::interval_at(tokio::time::Instant::now() + MINUTE, MINUTE);
-    minutes.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut minutes = every(MINUTE);
+    minutes.reset();
     loop {
         minutes.tick().await;
         let until_us = coordinator_driver::now_us();
-        let served: Vec<(ModelName, u64)> = driver.read(|state| {
+        let served: Vec<(ModelName, u64)> = leader.read(|state| {
             let deployments = state.deployments().values();
             let versions = deployments.flat_map(|deployment| {
                 let versions = deployment.releases.keys();
@@ -29,7 +28,7 @@ pub async fn run(driver: DriverHandle, traffic: Traffic) {
         });
         let mut rows = Vec::new();
         for (model, version) in served {
-            let answered = traffic.answered(&model, version);
+            let answered = leader.traffic.answered(&model, version);
             let earlier = before
                 .insert((model.clone(), version), answered.clone())
                 .unwrap_or_default();
@@ -52,8 +51,6 @@ pub async fn run(driver: DriverHandle, traffic: Traffic) {
             continue;
         }
         let command = Command::KeepTraffic(commands::KeepTraffic { rows });
-        if let Err(error) = driver.propose_patiently(LEADER, command).await {
-            tracing::warn!(%error, "a minute of traffic could not be kept");
-        }
+        leader.propose_patiently(command).await;
     }
 }

@@ -1,0 +1,62 @@
+//! What every duty of the leader works with: the shared components, a way to propose commands, and a timer.
+
+use coordinator_core::commands::Command;
+use coordinator_core::state::State;
+use coordinator_driver::{Applied, DriverHandle, ProposeError};
+use coordinator_services::agents::sessions::Hub;
+use coordinator_services::credentials::encryption::Seal;
+use coordinator_services::credentials::sso::SignOnClient;
+use coordinator_services::credentials::token_uses::TokenUses;
+use coordinator_services::traffic::Traffic;
+use coordinator_tracking::Tracking;
+use platform_spec::LEADER;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Interval, MissedTickBehavior};
+
+pub(crate) struct Leader {
+    pub driver: DriverHandle,
+    pub hub: Hub,
+    pub tracking: Tracking,
+    pub traffic: Traffic,
+    pub sign_on: Arc<SignOnClient>,
+    pub token_uses: TokenUses,
+    pub seal: Seal,
+    /// Length of the lease that agents are granted.
+    pub lease: Duration,
+}
+
+impl Leader {
+    /// Reads the replicated state.
+    pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        self.driver.read(read)
+    }
+
+    /// Proposes a command and waits until it is applied. Logs a warning and returns `None` if that fails.
+    ///
+    /// It does not retry: a duty that still needs the command derives it from the state again in its next pass.
+    pub async fn propose(&self, command: Command) -> Option<Applied> {
+        let action = command.action().to_owned();
+        warn_on_error(&action, self.driver.propose(LEADER, None, command).await)
+    }
+
+    /// Like [`Self::propose`], but the command may wait to be batched with a more urgent one.
+    pub async fn propose_patiently(&self, command: Command) -> Option<Applied> {
+        let action = command.action().to_owned();
+        let result = self.driver.propose_patiently(LEADER, command).await;
+        warn_on_error(&action, result)
+    }
+}
+
+fn warn_on_error(action: &str, result: Result<Applied, ProposeError>) -> Option<Applied> {
+    result
+        .inspect_err(|error| tracing::warn!(%error, action, "the leader's proposal failed"))
+        .ok()
+}
+
+/// Ticks at once and then every `period`. Ticks that a slow pass has missed are not made up.
+pub(crate) fn every(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
