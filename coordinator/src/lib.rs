@@ -14,10 +14,7 @@ pub use config::{CoordinatorConfig, DEFAULT_LEASE, LEASES};
 pub use error::CoordinatorError;
 
 use coordinator_api::server::forwarding::PassingOn;
-use coordinator_api::server::login_tickets::Logins;
-use coordinator_api::server::rejections::Refusals;
-use coordinator_api::server::session_codes::Codes;
-use coordinator_api::server::{App, Parts, listener};
+use coordinator_api::server::{App, Codes, Logins, Parts, Refusals, listener};
 use coordinator_api::{found, post_weekly, router};
 use coordinator_driver::peers::{PeerMessages, Peers};
 use coordinator_driver::{DriverConfig, DriverHandle, DriverThread};

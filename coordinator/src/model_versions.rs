@@ -1,4 +1,4 @@
-//! Has the log number the versions of models: see `coordinator_core::models`.
+//! Assigns the version numbers of models through the replicated log.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;

@@ -2,9 +2,12 @@
 //!
 //! Handlers check the caller's rights, propose a change or read the state, and convert. They decide nothing: rules are
 //! in `coordinator_admission`, changes in `State::apply`.
+//!
+//! Each feature has a folder. All of them build on `server`, and `routes` lists their handlers. The tests that send
+//! requests need a complete coordinator, so they are in `coordinator/tests/api`.
 
 mod access;
-pub mod cluster;
+mod cluster;
 mod costs;
 pub mod routes;
 mod runs;

@@ -2,6 +2,7 @@
 //! that is set back. What runs meanwhile is charged for its time.
 
 use std::time::{SystemTime, UNIX_EPOCH};
+
 /// While it is ahead of the wall clock it loses one part in so many, until both agree again.
 const SLOWER_BY: u64 = 100;
 

@@ -4,7 +4,6 @@ use crate::error::Failure;
 use crate::locations::{Owner, Place, entries};
 use coordinator_api::server::App;
 use coordinator_tracking::{Artifact, Edits, Which};
-use futures::TryStreamExt as _;
 use serde_json::{Value, json};
 
 /// Files of logged models and traces, by what they belong to and their path.

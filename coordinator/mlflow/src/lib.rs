@@ -32,11 +32,6 @@ use coordinator_api::ExtraRoutes;
 use coordinator_api::server::boxed_handler::{get, on};
 use coordinator_api::server::{ApiError, App};
 use error::Failure;
-use logging::{log_inputs, log_outputs};
-use model_versions::{by_alias, download_uri, latest, transition};
-use registered_models::{
-    create, delete, delete_alias, delete_tag, rename, search, set_alias, set_tag, show, update,
-};
 use runs::VERSION;
 
 /// Every route of the MLflow API.
@@ -121,8 +116,8 @@ pub fn tracking_routes() -> Vec<Route> {
         POST "/runs/set-tag" => logging::set_tag,
         POST "/runs/delete-tag" => logging::delete_tag,
         POST "/runs/log-model" => logging::model,
-        POST "/runs/log-inputs" => log_inputs,
-        POST "/runs/outputs" => log_outputs,
+        POST "/runs/log-inputs" => logging::log_inputs,
+        POST "/runs/outputs" => logging::log_outputs,
         GET "/metrics/get-history" => runs::history,
         GET "/artifacts/list" => artifacts::list_of_run,
         POST "/logged-models" => logged_models::create,
@@ -134,26 +129,26 @@ pub fn tracking_routes() -> Vec<Route> {
         PATCH "/logged-models/{model_id}/tags" => logged_models::set_tags,
         DELETE "/logged-models/{model_id}/tags/{tag_key}" => logged_models::delete_tag,
         GET "/logged-models/{model_id}/artifacts/directories" => logged_models::list_files,
-        POST "/registered-models/create" => create,
-        GET "/registered-models/get" => show,
-        GET "/registered-models/search" => search,
-        PATCH "/registered-models/update" => update,
-        POST "/registered-models/rename" => rename,
-        DELETE "/registered-models/delete" => delete,
-        POST "/registered-models/set-tag" => set_tag,
-        DELETE "/registered-models/delete-tag" => delete_tag,
-        GET "/registered-models/alias" => by_alias,
-        POST "/registered-models/alias" => set_alias,
-        DELETE "/registered-models/alias" => delete_alias,
-        GET "/registered-models/get-latest-versions" => latest,
-        POST "/registered-models/get-latest-versions" => latest,
+        POST "/registered-models/create" => registered_models::create,
+        GET "/registered-models/get" => registered_models::show,
+        GET "/registered-models/search" => registered_models::search,
+        PATCH "/registered-models/update" => registered_models::update,
+        POST "/registered-models/rename" => registered_models::rename,
+        DELETE "/registered-models/delete" => registered_models::delete,
+        POST "/registered-models/set-tag" => registered_models::set_tag,
+        DELETE "/registered-models/delete-tag" => registered_models::delete_tag,
+        GET "/registered-models/alias" => model_versions::by_alias,
+        POST "/registered-models/alias" => registered_models::set_alias,
+        DELETE "/registered-models/alias" => registered_models::delete_alias,
+        GET "/registered-models/get-latest-versions" => model_versions::latest,
+        POST "/registered-models/get-latest-versions" => model_versions::latest,
         POST "/model-versions/create" => model_versions::create,
         GET "/model-versions/get" => model_versions::show,
         GET "/model-versions/search" => model_versions::search,
         PATCH "/model-versions/update" => model_versions::update,
-        POST "/model-versions/transition-stage" => transition,
+        POST "/model-versions/transition-stage" => model_versions::transition,
         DELETE "/model-versions/delete" => model_versions::delete,
-        GET "/model-versions/get-download-uri" => download_uri,
+        GET "/model-versions/get-download-uri" => model_versions::download_uri,
         POST "/model-versions/set-tag" => model_versions::set_tag,
         DELETE "/model-versions/delete-tag" => model_versions::delete_tag,
         POST "/traces" => traces::start,

@@ -8,9 +8,7 @@ use crate::error::Failure;
 use crate::files::files_of;
 use crate::locations::{Owner, Place, beneath};
 use crate::registered_models::{self, Search, refuse_deployed};
-use crate::registry::{
-    self, STAGES, VERSION_KIND, Version, VersionContent, find_version, of_model, subject,
-};
+use crate::registry::{self, STAGES, VERSION_KIND, Version, VersionContent, find_version, subject};
 use crate::request::{Ask, Pair, Texts, Whole, map};
 use crate::{logged_models, manifest, runs};
 use axum::Json;

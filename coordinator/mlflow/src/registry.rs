@@ -6,7 +6,6 @@ use coordinator_api::server::{App, Call};
 use coordinator_api::tracking::changes::Resource;
 use coordinator_tracking::search::{Cell, Entity, Field};
 use coordinator_tracking::{Document, ModelVersion, RegisteredModel, TrackingError, Which};
-use futures::TryFutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};

@@ -3,6 +3,7 @@
 use coordinator_core::commands::{self, Command};
 use coordinator_driver::DriverHandle;
 use platform_spec::{Decision, LEADER};
+
 /// Version of this program: decisions say which made them.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -7,7 +7,6 @@ use super::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::state::State;
-use coordinator_services::agents::sessions::Hub;
 use platform_spec::{NodeName, RESULTS_LEVEL, TRUE_END_LEVEL};
 use std::time::{Duration, Instant};
 
@@ -166,6 +165,7 @@ fn is_expired(heard: Option<Instant>, clock: &LeaseClock) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coordinator_services::agents::sessions::Hub;
     use coordinator_services::credentials::run_tokens::RunTokens;
 
     const LEASE: Duration = Duration::from_secs(30);

@@ -6,7 +6,7 @@
 
 mod clock;
 mod context;
-pub mod decisions;
+mod decisions;
 mod exporter;
 mod idle;
 pub mod leases;

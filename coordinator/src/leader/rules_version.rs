@@ -4,7 +4,7 @@
 use super::context::Leader;
 use coordinator_core::commands::{AdoptRules, Command};
 use coordinator_core::state::State;
-use platform_spec::{FEATURE_LEVEL, LEADER, RULES_LEVEL};
+use platform_spec::{FEATURE_LEVEL, RULES_LEVEL};
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -43,6 +43,7 @@ fn due(state: &State) -> Option<u32> {
 mod tests {
     use super::*;
     use coordinator_core::commands::{Entry, FoundCluster, SetCoordinator};
+    use platform_spec::LEADER;
 
     #[test]
     fn the_rules_follow_the_oldest_program_and_are_adopted_once() {

@@ -6,7 +6,7 @@ use crate::runs::checkpoints::Restore;
 use crate::server::App;
 use crate::server::auth::{bearer, identify, role_of};
 use crate::server::forwarding::subject;
-use crate::tracking::permissions::platform_run;
+use crate::tracking::permissions::{check_tracked_name, platform_run};
 use coordinator_admission::policy::{FAILED_LAUNCHES, Fault, Role, SILENT};
 use coordinator_admission::{NodeDescription, Refusal, RefusalKind};
 use coordinator_core::commands::{self, Command, MemberReport};
@@ -350,7 +350,7 @@ impl AgentService for Agents {
                 .ok_or_else(|| Status::invalid_argument("the member's key is missing"))?,
         );
         if platform_run(&request.tracked_run) != Some(key.run)
-            || crate::tracking::permissions::check_tracked_name(&request.tracked_run).is_err()
+            || check_tracked_name(&request.tracked_run).is_err()
         {
             return Err(Status::invalid_argument(format!(
                 "tracked run {:?} does not belong to {}",

@@ -2,7 +2,7 @@
 
 pub(crate) mod agents;
 mod convert;
-pub mod members;
+pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod notifications;
 pub(crate) mod settings;

@@ -1,6 +1,7 @@
 //! Settings of platform engineers: tenants, quotas, pools and policy; and who the caller is.
 
 use super::convert::{policy, quota};
+use crate::access::sso;
 use crate::runs::convert::spec;
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
@@ -316,7 +317,7 @@ pub async fn set_pool(
 pub async fn policy(State(app): State<App>) -> Json<PolicyView> {
     Json(
         app.driver
-            .read(|state| policy::policy_view(state.policy(), crate::access::sso::policy(state))),
+            .read(|state| policy::policy_view(state.policy(), sso::policy(state))),
     )
 }
 
@@ -329,7 +330,7 @@ pub async fn set_policy(
     identity.require(Role::PlatformAdmin)?;
     let sign_on = app.driver.read(|state| {
         let is_current = request.version == state.policy().version;
-        is_current.then(|| crate::access::sso::policy(state))
+        is_current.then(|| sso::policy(state))
     });
     if request.sign_on.is_some() && sign_on.is_some_and(|now| now != request.sign_on) {
         return Err(ApiError::invalid("this request cannot change sign_on")

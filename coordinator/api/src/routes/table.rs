@@ -12,7 +12,7 @@ use crate::runs::{
     arrays, decisions, exec, handlers as runs, history, logs, outputs, pipelines, queue, schedules,
     search, watch,
 };
-use crate::server::paths::CLUSTER;
+use crate::server::paths;
 use crate::server::schema::{Answer, Types};
 use crate::serving::{deployments, gateways};
 use crate::support::{adoption, adoption_report, buddies, calendar, friction, help, people};
@@ -349,7 +349,7 @@ pub fn with_token() -> Routes {
 
         "Cluster":
         /// Show the coordinators
-        show_cluster = GET CLUSTER, Anyone(Viewer) => members::show;
+        show_cluster = GET paths::CLUSTER, Anyone(Viewer) => members::show;
         /// Create a join token for a coordinator or an agent
         create_join_token = POST "/v1/cluster/tokens", Anyone(PlatformAdmin) => members::create_token;
         /// Make another coordinator the leader
@@ -371,12 +371,12 @@ pub fn with_token() -> Routes {
         "Gateways":
         /// Read where the requests to models go
         /// With `after`, the response waits up to 20 seconds for a newer table.
-        read_routes = GET crate::server::paths::ROUTES, Gateways => gateways::routes;
+        read_routes = GET paths::ROUTES, Gateways => gateways::routes;
         /// Ask how a replica ended that broke a connection
         /// The response waits up to 2 seconds for the end.
         show_replica_end = GET "/v1/routes/replicas/{replica}", Gateways => gateways::replica_end;
         /// Report served requests
-        report_traffic = POST crate::server::paths::TRAFFIC, Gateways => gateways::traffic;
+        report_traffic = POST paths::TRAFFIC, Gateways => gateways::traffic;
         /// Get a certificate with which nodes let the gateway reach replicas
         certify_gateway = POST "/v1/routes/certificate", Gateways => members::certify_gateway;
     }

@@ -86,7 +86,7 @@ impl App {
         identity: &Identity,
         idempotency_key: Option<String>,
         command: Command,
-    ) -> Result<std::sync::Arc<Vec<Event>>, ApiError> {
+    ) -> Result<Arc<Vec<Event>>, ApiError> {
         let submits = matches!(command, Command::Submit(_) | Command::SubmitArray(_));
         let applied = self
             .driver
@@ -109,7 +109,7 @@ impl App {
     }
 
     /// Keeps a submit's refusal, which the log entry at `index` met with. Nobody waits for it.
-    pub(crate) fn keep_refusal(&self, identity: &Identity, index: u64, refusal: &Refusal) {
+    fn keep_refusal(&self, identity: &Identity, index: u64, refusal: &Refusal) {
         let (actor, now_us) = (identity.actor(), coordinator_driver::now_us());
         if !self.refusals.is_news(&actor, &refusal.message, now_us) {
             return;

@@ -27,6 +27,7 @@ fn on_erased(method: MethodFilter, call: Erased) -> MethodRouter<App> {
     })
 }
 
+/// Handles GET and HEAD.
 pub fn get<T>(handler: impl Handler<T, App>) -> MethodRouter<App> {
     on(MethodFilter::GET, handler)
 }

@@ -19,7 +19,7 @@ const MOST_AT_ONCE: usize = 32;
 
 /// How a login is completed.
 #[derive(Serialize, Deserialize)]
-pub enum Flow {
+pub(crate) enum Flow {
     /// In the console, which then shows this page.
     Console { secrets: CodeSecrets, page: String },
     /// By a program that waits for the browser at a port of its machine.
@@ -30,7 +30,7 @@ pub enum Flow {
 
 /// One login.
 #[derive(Serialize, Deserialize)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     /// Random. The provider sends it back with the code.
     pub state: String,
     /// When the login expires.
@@ -88,7 +88,7 @@ impl Default for Logins {
 }
 
 /// The sole right to complete a login. Unless it is spent, dropping it lets the ticket be tried again.
-pub struct Claim<'a> {
+pub(crate) struct Claim<'a> {
     logins: &'a Logins,
     state: Option<&'a str>,
 }
@@ -124,7 +124,11 @@ impl Logins {
     }
 
     /// Refuses a ticket that is in use or spent. The provider must not see a code twice: it would revoke the first login.
-    pub fn claim<'a>(&'a self, ticket: &'a Ticket, now_us: u64) -> Result<Claim<'a>, ApiError> {
+    pub(crate) fn claim<'a>(
+        &'a self,
+        ticket: &'a Ticket,
+        now_us: u64,
+    ) -> Result<Claim<'a>, ApiError> {
         let mut used = self.used();
         used.retain(|_, until_us| *until_us > now_us);
         match used.insert(ticket.state.clone(), ticket.until_us) {

@@ -12,6 +12,7 @@ use coordinator_reports::adoption::{
 };
 use coordinator_services::support::adoption::{Gathering, saved_by_sharing};
 use coordinator_services::support::friction;
+use coordinator_services::time_zone;
 use platform_spec::{HOUR_US, LEADER, PEOPLE_LEVEL};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -46,12 +47,9 @@ pub async fn report(
     Call { app, identity }: Call,
     Query(query): Query<ReportQuery>,
 ) -> Result<Json<PeriodReport>, ApiError> {
-    let (zone, now_us) = app.driver.read(|state| {
-        (
-            coordinator_services::time_zone::zone(state),
-            present_us(state),
-        )
-    });
+    let (zone, now_us) = app
+        .driver
+        .read(|state| (time_zone::zone(state), present_us(state)));
     let period = match (&query.week, &query.quarter) {
         (Some(_), Some(_)) => {
             return Err(
@@ -148,7 +146,7 @@ pub async fn post_weekly(app: App) {
 
 /// The latest week whose report may be posted.
 fn due(state: &State, now_us: u64) -> Option<Period> {
-    let zone = coordinator_services::time_zone::zone(state);
+    let zone = time_zone::zone(state);
     let week = Period::week_at(now_us.saturating_sub(POSTED_AFTER_US), &zone).previous();
     let end_us = week.range().end;
     let was_installed = state

@@ -1,7 +1,7 @@
 //! User support and adoption: help requests, buddies, the calendar, the directory of people, and reports.
 
 pub(crate) mod adoption;
-pub mod adoption_report;
+pub(crate) mod adoption_report;
 pub(crate) mod buddies;
 pub(crate) mod calendar;
 mod changes;

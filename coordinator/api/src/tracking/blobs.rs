@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 /// Largest list of files, and largest requirements file, that the server writes for a run.
 const MOST_LIST_BYTES: u64 = 16 * 1024 * 1024;
 
-pub fn check_address(sha256: &str) -> Result<(), ApiError> {
+pub(crate) fn check_address(sha256: &str) -> Result<(), ApiError> {
     if coordinator_tracking::is_sha256(sha256) {
         Ok(())
     } else {

@@ -1,4 +1,4 @@
-//! Random secrets, and the files that keep the local ones.
+//! Random secrets and ids, and the hash under which a secret is stored.
 
 /// No randomness could be had from the kernel.
 #[derive(Debug, thiserror::Error)]
