@@ -9,6 +9,7 @@ use agent_host::clock;
 use agent_host::crash_points::around;
 use agent_key::{keep, read_or_draw};
 use platform_proto::http::{RenewalAnswer, RenewalRequest};
+use platform_transport::Backoff;
 use platform_transport::{
     CallError, Connector, Identity, JoinToken, LIFETIME, Party, Request, SERVER_NAME,
     TransportError, call, client_config, connector,
@@ -271,10 +272,10 @@ impl Membership {
 
     /// Asks on for an address at which others reach this node, less and less often, and says each time that there is
     /// one.
-    pub(crate) async fn look_for_address(&self, mut pause: Duration, found: impl Fn()) {
-        loop {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+    pub(crate) async fn look_for_address(&self, pause: Duration, found: impl Fn()) {
+        let backoff = Backoff::new(pause, LONGEST_PAUSE);
+        for retries in 0.. {
+            tokio::time::sleep(backoff.delay(retries)).await;
             let own = self.own_address().await;
             if own.is_ok_and(|own| self.is_reached_at(own)) {
                 found();

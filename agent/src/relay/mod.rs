@@ -15,6 +15,7 @@ use agent_runtime::attempt::records::{self, RETIRED};
 use agent_runtime::attempt::{Attempt, logs, secrets, state};
 use futures::StreamExt;
 use inotify::{EventMask, EventStream, Inotify, WatchDescriptor, WatchMask, Watches};
+use platform_transport::Backoff;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
@@ -31,8 +32,7 @@ use tokio::time::Instant;
 const AT_ONCE: usize = 8;
 /// A journal that is written steadily is sent this often.
 const PACE: Duration = Duration::from_millis(100);
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 /// Between two questions about an attempt that the coordinator does not know.
 const UNKNOWN_PAUSE: Duration = Duration::from_secs(3600);
 /// Without inotify, and against what it may miss, a live journal is looked at this often.
@@ -379,7 +379,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                     tracing::warn!(run = %key, %error, "journal and log wait on this node's disk");
                 }
                 entry.failures = entry.failures.saturating_add(1);
-                (FIRST_PAUSE * 2_u32.pow(entry.failures.min(8))).min(LONGEST_PAUSE)
+                BACKOFF.delay(entry.failures)
             }
         };
         let ended_since = entry.ended && !passed.ended;

@@ -8,7 +8,7 @@ pub(crate) mod listener;
 use agent_core::Key;
 use agent_runtime::attempt::Attempt;
 use bytes::Bytes;
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper_util::rt::TokioIo;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -152,18 +152,13 @@ impl Standing {
 
 /// Whether it answers that it is ready.
 async fn ask(socket: &Path) -> io::Result<()> {
-    let stream = TokioIo::new(platform_transport::connect_locally(socket).await?);
+    let stream = platform_transport::connect_locally(socket).await?;
     let request = http::Request::get(READY_PATH)
         .header(http::header::HOST, "localhost")
-        .body(Empty::<Bytes>::new())
+        .body(Full::default())
         .map_err(io::Error::other)?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream)
-        .await
-        .map_err(io::Error::other)?;
-    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let answer = sender.send_request(request).await;
-    let answer = answer.map_err(io::Error::other)?;
-    match answer.status() {
+    let response = platform_transport::request_once(stream, request).await;
+    match response.map_err(io::Error::other)?.status {
         http::StatusCode::OK => Ok(()),
         status => Err(io::Error::other(format!("it answered {status}"))),
     }

@@ -11,6 +11,7 @@ use agent_core::{Desired, Key};
 use agent_host::clock;
 use platform_proto::agent as wire;
 use platform_proto::http::AGENT_KEY;
+use platform_transport::Backoff;
 use platform_transport::Connector;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,9 +25,8 @@ use wire::agent_message::Message as Up;
 use wire::agent_service_client::AgentServiceClient;
 use wire::coordinator_message::Message as Down;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// A coordinator that restarts is found again within this; more would only lengthen every outage.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// A token that is refused is refused until a person acts.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -227,7 +227,7 @@ enum Ended {
 
 /// Keeps a session open until nobody listens any more.
 pub(crate) async fn run<E: From<SessionEvent>>(way: Way, events: mpsc::UnboundedSender<E>) {
-    let mut pause = FIRST_PAUSE;
+    let mut failures = 0;
     let mut told = None;
     loop {
         let ended = one(&way, &events).await;
@@ -238,8 +238,8 @@ pub(crate) async fn run<E: From<SessionEvent>>(way: Way, events: mpsc::Unbounded
                 tracing::warn!(%why, "the session broke");
                 metrics::counter!("agent_sessions_broken_total").increment(1);
                 told = None;
-                pause = FIRST_PAUSE;
-                pause
+                failures = 0;
+                BACKOFF.delay(0)
             }
             Ended::Failed(status) => {
                 way.learn(&status);
@@ -259,8 +259,8 @@ pub(crate) async fn run<E: From<SessionEvent>>(way: Way, events: mpsc::Unbounded
                 if is_refused {
                     REFUSED_PAUSE
                 } else {
-                    pause = (pause * 2).min(LONGEST_PAUSE);
-                    pause
+                    failures += 1;
+                    BACKOFF.delay(failures)
                 }
             }
         };

@@ -9,10 +9,9 @@ use futures::StreamExt;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
-use hyper_util::client::legacy;
-use hyper_util::rt::TokioExecutor;
 use platform_proto::http::{ErrorBody, IDEMPOTENCY_KEY};
-use platform_transport::{Connector, SERVER_NAME, connector, plain_config};
+use platform_transport::Backoff;
+use platform_transport::{HttpClient, RequestError, SERVER_NAME, connector, plain_config};
 use serde::{Serialize, de::DeserializeOwned};
 use std::fs::File;
 use std::net::IpAddr;
@@ -29,8 +28,7 @@ type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// A cluster elects another leader within it, also when the first try fails.
 const CLUSTER_PATIENCE: Duration = Duration::from_secs(10);
-const FIRST_PAUSE: Duration = Duration::from_millis(40);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(40), Duration::from_millis(500));
 /// From a request's last byte to the head of its answer. Longer than any answer takes, so that a
 /// half-dead server does not hold a terminal for ever.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
@@ -47,8 +45,7 @@ pub fn reached() -> Option<Endpoint> {
 /// Speaks to one platform.
 #[derive(Clone)]
 pub struct Client {
-    http: legacy::Client<Connector, Body>,
-    connector: Connector,
+    http: HttpClient<Body>,
     /// What requests are addressed to: the one URL, or any of several.
     base: String,
     endpoint: Endpoint,
@@ -101,8 +98,7 @@ impl Client {
             PATIENCE
         };
         Ok(Client {
-            http: connected_by(&connector),
-            connector,
+            http: HttpClient::new(connector),
             base,
             endpoint,
             patience,
@@ -269,7 +265,7 @@ impl Client {
                 }
                 // The answer broke off half-way: the same question with the same key is safe.
                 Err(failure) if started.elapsed() >= self.patience => return Err(failure),
-                Err(_) => tokio::time::sleep(FIRST_PAUSE).await,
+                Err(_) => tokio::time::sleep(BACKOFF.delay(0)).await,
             }
         }
     }
@@ -284,7 +280,7 @@ impl Client {
         key: Option<String>,
     ) -> Result<Response<Incoming>, Failure> {
         let started = Instant::now();
-        let mut pause = FIRST_PAUSE;
+        let mut retries = 0;
         let mut client = self.clone();
         loop {
             let failure = match client
@@ -295,14 +291,14 @@ impl Client {
                 Err(failure) if failure.body.code == "unavailable" => failure,
                 Err(failure) => return Err(failure),
             };
+            let pause = BACKOFF.delay(retries);
             if started.elapsed() + pause > self.patience {
                 return Err(failure);
             }
             // A coordinator that is cut off from the others answers, and can do nothing.
-            client.connector.try_another();
-            client.http = connected_by(&client.connector);
+            client.http.fail_over();
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            retries += 1;
         }
     }
 
@@ -378,7 +374,7 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        answered: Result<Response<Incoming>, legacy::Error>,
+        answered: Result<Response<Incoming>, RequestError>,
         changes: bool,
     ) -> Result<Response<Incoming>, Failure> {
         let answer = answered.map_err(|error| {
@@ -524,10 +520,6 @@ pub fn why_silent(error: &(dyn std::error::Error + 'static)) -> String {
         }
         _ => root_cause.to_string(),
     }
-}
-
-fn connected_by(connector: &Connector) -> legacy::Client<Connector, Body> {
-    legacy::Client::builder(TokioExecutor::new()).build(connector.clone())
 }
 
 /// A token in clear text must not leave the machine, so plain HTTP goes to loopback only.

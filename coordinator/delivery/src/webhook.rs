@@ -10,14 +10,13 @@ use http::header::{CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
 use http::response::Parts;
 use http::{Request, StatusCode};
 use http_body_util::Full;
-use hyper_util::rt::TokioIo;
 use platform_transport::outside_config;
+use platform_transport::request_once;
 use rustls::pki_types::ServerName;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
@@ -106,22 +105,6 @@ async fn connect(url: &Url, allowed: &AllowedNetworks) -> Result<TcpStream, Deli
     Err(failed(url, "cannot connect to", &last_error))
 }
 
-/// Sends a request and returns the head of the response. Its body is never read.
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Full<Bytes>>,
-) -> Result<Parts, hyper::Error> {
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut response = std::pin::pin!(sender.send_request(request));
-    let response = tokio::select! {
-        response = &mut response => response,
-        // The response, or the error that has ended the connection, is ready now.
-        _ = connection => response.await,
-    };
-    Ok(response?.into_parts().0)
-}
-
 async fn post_once(
     url: &Url,
     allowed: &AllowedNetworks,
@@ -142,9 +125,9 @@ async fn post_once(
         let no_tls = |error: &dyn Display| failed(url, "no TLS connection to", error);
         let name = ServerName::try_from(host(url).to_owned()).map_err(|error| no_tls(&error))?;
         let stream = TLS.connect(name, stream).await;
-        exchange(stream.map_err(|error| no_tls(&error))?, request).await
+        request_once(stream.map_err(|error| no_tls(&error))?, request).await
     } else {
-        exchange(stream, request).await
+        request_once(stream, request).await
     };
     response.map_err(|error| failed(url, "no response from", &error))
 }

@@ -1,14 +1,10 @@
 //! HTTP requests to the provider: TLS by the machine's authorities, no redirects, limits on time and size.
 
 use crate::SignOnError::{self, Invalid, Unavailable};
-use bytes::Bytes;
 use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{Client, connect::HttpConnector};
-use hyper_util::rt::TokioExecutor;
+use http_body_util::Full;
 use openidconnect::url::{Host, Url};
-use platform_transport::{outside_config, root_cause};
+use platform_transport::HttpClient;
 use serde_json::Value;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -76,19 +72,7 @@ pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SignOnError> {
 
 /// Sends requests. The machine's authorities are read at the first one, since most platforms make none.
 #[derive(Default)]
-pub(crate) struct Requests(OnceLock<Client<HttpsConnector<HttpConnector>, Full<Bytes>>>);
-
-fn client() -> Client<HttpsConnector<HttpConnector>, Full<Bytes>> {
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(outside_config())
-        .https_or_http()
-        .enable_http1()
-        .build();
-    // A request that uses up a code or a refresh token must not be lost on a connection that the provider has closed.
-    Client::builder(TokioExecutor::new())
-        .pool_max_idle_per_host(0)
-        .build(connector)
-}
+pub(crate) struct Requests(OnceLock<HttpClient>);
 
 impl Requests {
     /// GETs a JSON document, or POSTs a form if there is one.
@@ -111,18 +95,14 @@ impl Requests {
         let request = request
             .body(Full::from(form.unwrap_or_default()))
             .map_err(|error| Invalid(format!("cannot ask {url}: {error}")))?;
-        let silent = |why: String| Unavailable(format!("no answer from {url}: {why}"));
-        let exchange = async {
-            let response = self.0.get_or_init(client).request(request).await;
-            let response = response.map_err(|error| silent(root_cause(&error).to_string()))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), LARGEST_ANSWER_BYTES);
-            let body = body.collect().await;
-            let body = body.map_err(|error| silent(error.to_string()))?;
-            document(url, status, &body.to_bytes())
-        };
-        let answer = tokio::time::timeout(ANSWER_WITHIN, exchange).await;
-        answer.map_err(|_| silent(format!("none within {} s", ANSWER_WITHIN.as_secs())))?
+        let client = self.0.get_or_init(HttpClient::external);
+        match client
+            .fetch(request, LARGEST_ANSWER_BYTES, ANSWER_WITHIN)
+            .await
+        {
+            Ok((status, body)) => document(url, status, &body),
+            Err(why) => Err(Unavailable(format!("no answer from {url}: {why}"))),
+        }
     }
 }
 
