@@ -21,23 +21,6 @@ pub fn money_figure(micro: u64) -> String {
     }
 }
 
-/// A length of time in microseconds.
-pub fn duration(us: u64) -> String {
-    let seconds = us / 1_000_000;
-    match seconds {
-        0 => format!("{} ms", us / 1000),
-        1..=59 => format!("{}.{}s", seconds, us % 1_000_000 / 100_000),
-        60..=3599 => format!("{}m {:02}s", seconds / 60, seconds % 60),
-        3600..=86_399 => format!("{}h {:02}m", seconds / 3600, seconds % 3600 / 60),
-        _ => format!("{}d {:02}h", seconds / 86_400, seconds % 86_400 / 3600),
-    }
-}
-
-/// The same of milliseconds.
-pub fn duration_ms(ms: u64) -> String {
-    duration(ms.saturating_mul(1000))
-}
-
 /// How long ago, in one unit; `-` for what was there from the beginning.
 pub fn ago(then_us: u64, now_us: u64) -> String {
     if then_us == 0 {
@@ -196,24 +179,6 @@ mod tests {
                 "2.50",
                 "123456.79"
             ]
-        );
-    }
-
-    #[test]
-    fn durations_show_two_units_at_most() {
-        let shown: Vec<String> = [
-            0,
-            12_000,
-            1_250_000,
-            61_000_000,
-            7_380_000_000,
-            90_000_000_000,
-        ]
-        .map(duration)
-        .to_vec();
-        assert_eq!(
-            shown,
-            ["0 ms", "12 ms", "1.2s", "1m 01s", "2h 03m", "1d 01h"]
         );
     }
 

@@ -12,6 +12,7 @@ use coordinator_core::arrays::Array;
 use coordinator_core::state::State;
 use coordinator_simulation::history::{History, Replayed, compare, propose, replay};
 use platform_proto::http::{HistoryPage, Whoami};
+use platform_spec::duration;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
@@ -82,7 +83,7 @@ pub async fn run(
     printer.note(&format!(
         "{} replayed {:.0} times as fast as they passed, on the nodes of today, all of them ready; a run holds \
          devices as long as its last attempt did, and in full again after it was stopped; budgets are left out",
-        amounts::duration(until_us - since_us),
+        duration(until_us - since_us),
         report.times_real_time
     ));
     Ok(exit::DONE)

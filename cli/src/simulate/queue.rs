@@ -9,6 +9,7 @@ use coordinator_admission::policy::PoolOrder;
 use coordinator_simulation::queue::{
     Cluster, PoolSettings, Progress, Report, Trace, simulate, write_schedule,
 };
+use platform_spec::duration;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -104,7 +105,7 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
     let mut show = |progress| {
         let Progress { ended, now_us } = progress;
         bar.set_position(ended as u64);
-        bar.set_message(amounts::duration(now_us));
+        bar.set_message(duration(now_us));
     };
     let outcome = simulate(&trace, &cluster, &history, args.pool(), &mut show);
     bar.finish_and_clear();
@@ -118,7 +119,7 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
     printer.result(&report, |paint| summary(&report, paint))?;
     printer.note(&format!(
         "{} simulated in {took_s:.1} s, {:.0} times as fast as they passed; schedule in {}",
-        amounts::duration((report.makespan_s * SECOND_US) as u64),
+        duration((report.makespan_s * SECOND_US) as u64),
         report.makespan_s / took_s.max(1e-6),
         args.out.display()
     ));
@@ -149,7 +150,7 @@ fn refused(refusal: Refusal) -> Failure {
 
 /// The figures as text: those of the whole cluster, then one row for each tenant.
 fn summary(report: &Report, paint: Paint) -> String {
-    let time = |seconds: f64| amounts::duration((seconds * SECOND_US) as u64);
+    let time = |seconds: f64| duration((seconds * SECOND_US) as u64);
     let per_cent = |share: f64| format!("{:.2} %", share * 100.0);
     let whole = tables::pairs(&[
         ("runs", report.runs.to_string()),

@@ -2,6 +2,7 @@
 
 use cli_output::{Paint, amounts, tables};
 use coordinator_simulation::history::{Calibration, Comparison, Figures, TenantComparison};
+use platform_spec::duration;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -95,8 +96,8 @@ fn row(name: &str, what: &str, figures: &Figures, currency: &str) -> Vec<String>
         figures.runs.to_string(),
         figures.refused.to_string(),
         figures.not_started.to_string(),
-        amounts::duration(figures.wait_mean_us),
-        amounts::duration(figures.wait_p95_us),
+        duration(figures.wait_mean_us),
+        duration(figures.wait_p95_us),
         figures.preemptions.to_string(),
         amounts::gpu_hours(figures.gpu_us),
         format!("{:.1} %", figures.utilisation * 100.0),

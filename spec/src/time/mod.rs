@@ -1,7 +1,9 @@
-//! Dates and time zones, in integer arithmetic.
+//! Dates, durations and time zones, in integer arithmetic.
 
 mod dates;
+mod durations;
 mod zones;
 
 pub use dates::*;
+pub use durations::*;
 pub use zones::*;

@@ -8,6 +8,7 @@ use cli_output::{Printer, amounts};
 use cli_project::templates::{self, Template, company};
 use futures::future::join_all;
 use platform_proto::http::{PolicyView, RunList, RunView};
+use platform_spec::duration_ms;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -133,7 +134,7 @@ impl Taken {
     fn words(&self) -> String {
         format!(
             "{}, {} (median of {})",
-            amounts::duration_ms(self.median_ms),
+            duration_ms(self.median_ms),
             amounts::money(self.median_cost_micro, &self.currency),
             self.runs
         )

@@ -5,6 +5,7 @@ use cli_client::{Client, is_array, run_path};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use platform_proto::http::{ArrayView, RunView};
+use platform_spec::duration_ms;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ pub async fn wait(
             .map_err(|_| {
                 Failure::unavailable(format!(
                     "not every run has ended within {}",
-                    amounts::duration_ms(ms)
+                    duration_ms(ms)
                 ))
                 .hint(format!("they go on: platform runs wait {}", runs.join(" ")))
             })??,

@@ -1,9 +1,10 @@
 //! Sign-on as text: the provider, the mapping of its groups, and accounts.
 
 use cli_output::Paint;
-use cli_output::amounts::{ago, duration_ms};
+use cli_output::amounts::ago;
 use cli_output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::{AccountView, SIGN_ON_CALLBACK, SignOnPolicy};
+use platform_spec::duration_ms;
 
 /// The line of `platform policy show`. Empty without a provider.
 pub(crate) fn in_policy(policy: Option<&SignOnPolicy>) -> String {

@@ -3,9 +3,10 @@
 use super::faults;
 use crate::runs::spec::mark;
 use cli_output::Paint;
-use cli_output::amounts::{duration_ms, memory, milli};
+use cli_output::amounts::{memory, milli};
 use cli_output::tables::{indented, pairs, plain, ranked_table};
 use platform_proto::http::*;
+use platform_spec::duration_ms;
 use std::collections::BTreeMap;
 
 /// `platform nodes list`.

@@ -2,9 +2,10 @@
 
 use crate::runs::spec::mark;
 use cli_output::Paint;
-use cli_output::amounts::{duration_ms, milli};
+use cli_output::amounts::milli;
 use cli_output::tables::{plain, ranked_table};
 use platform_proto::http::*;
+use platform_spec::duration_ms;
 
 /// `platform pools list` and `show`.
 pub fn pools(pools: &[PoolView], paint: Paint) -> String {

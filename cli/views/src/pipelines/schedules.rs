@@ -4,6 +4,7 @@ use crate::runs::spec::command_line;
 use cli_output::tables::{pairs, plain, ranked_table};
 use cli_output::{Paint, amounts};
 use platform_proto::http::{AlertView, Missed, Overlap, ScheduleView, Triggers};
+use platform_spec::duration_ms;
 
 /// `2026-11-01 02:30 +01:00`, with seconds only where there are any.
 fn local(time: &str) -> String {
@@ -27,7 +28,7 @@ fn triggers(triggers: &Triggers) -> Vec<String> {
         format!(
             "change of {}, checked every {}",
             data.address,
-            amounts::duration_ms(data.every_ms)
+            duration_ms(data.every_ms)
         )
     });
     let alerts = triggers

@@ -4,6 +4,7 @@ use crate::runs::spec::command_line;
 use cli_output::tables::{pairs, plain, ranked_table, table};
 use cli_output::{Paint, amounts};
 use platform_proto::http::{Lineage, ModelDecisionView, PipelineView, RunView, StepView};
+use platform_spec::duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Of a larger `map` only the steps are listed that have failed, and no more than these.
@@ -42,8 +43,7 @@ pub fn group_time(steps: &[StepView], now_us: u64) -> String {
     let own = steps.iter().filter(|step| !step.cached);
     let began_us = own.clone().filter_map(|step| step.started_us).min();
     let ended_us = own.map(|step| step.ended_us.unwrap_or(now_us)).max();
-    let took =
-        |(began_us, ended_us): (u64, u64)| amounts::duration(ended_us.saturating_sub(began_us));
+    let took = |(began_us, ended_us): (u64, u64)| duration(ended_us.saturating_sub(began_us));
     began_us.zip(ended_us).map(took).unwrap_or_default()
 }
 
@@ -63,7 +63,7 @@ fn cache_reason(steps: &[StepView]) -> String {
 }
 
 fn took(run: &RunView, now_us: u64) -> String {
-    amounts::duration(
+    duration(
         run.ended_us
             .unwrap_or(now_us)
             .saturating_sub(run.submitted_us),

@@ -3,9 +3,10 @@
 use super::pool;
 use super::spec::{devices_asked, shown, tags};
 use cli_output::Paint;
-use cli_output::amounts::{ago, duration, gpu_hours, moment, money};
+use cli_output::amounts::{ago, gpu_hours, moment, money};
 use cli_output::tables::{pairs, plain};
 use platform_proto::http::{ArrayView, ElementView};
+use platform_spec::duration;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -6,12 +6,11 @@ use crate::{
     pools_asked, resumed,
 };
 use cli_output::Paint;
-use cli_output::amounts::{
-    bytes, count, duration, duration_ms, gpu_hours, memory, metric, milli, money,
-};
+use cli_output::amounts::{bytes, count, gpu_hours, memory, metric, milli, money};
 use cli_output::tables::{indented, pairs, plain};
 use cli_project::{dependencies, launcher};
 use platform_proto::http::{CostReport, RunSpec, RunView, SubmitResponse, TrackedRun};
+use platform_spec::{duration, duration_ms};
 
 /// Preparing is charged too: from here on the summary says how long it took.
 const WORTH_SAYING_US: u64 = 1_000_000;

@@ -1,8 +1,9 @@
 //! What a run was asked to be, in words: its command, devices, pools and tags.
 
-use cli_output::amounts::{duration_ms, memory, milli};
+use cli_output::amounts::{memory, milli};
 use cli_output::tables::plain;
 use platform_proto::http::RunSpec;
+use platform_spec::duration_ms;
 use std::collections::BTreeMap;
 
 /// What a spec asks of devices, in words.

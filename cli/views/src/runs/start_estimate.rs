@@ -1,8 +1,9 @@
 //! What a waiting run has before it, as text.
 
-use cli_output::amounts::{duration, milli, moment};
+use cli_output::amounts::{milli, moment};
 use cli_output::tables::{indented, pairs, plain};
 use platform_proto::http::{ChangeView, GivesWayView, HolderView, OutlookView, PositionView};
+use platform_spec::duration;
 
 /// Position, holders, who gives way, when it starts and what would start it now: a line each.
 pub fn outlook(seen: &OutlookView, now_us: u64) -> String {

@@ -1,12 +1,13 @@
 //! Deployments as text: what is served where, and the stages of a release on its way there.
 
 use cli_output::Paint;
-use cli_output::amounts::{ago, duration, memory, metric, milli, moment};
+use cli_output::amounts::{ago, memory, metric, milli, moment};
 use cli_output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::{
     ApprovalList, ApprovalView, DeploymentList, DeploymentView, MetricLatest, ModelView,
     ReleaseView, TrafficHistory,
 };
+use platform_spec::duration;
 use std::collections::BTreeMap;
 
 /// The widest title of a stage.

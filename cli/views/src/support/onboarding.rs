@@ -2,12 +2,12 @@
 
 use crate::explanation;
 use cli_output::Paint;
-use cli_output::amounts::{ago, count, duration};
+use cli_output::amounts::{ago, count};
 use cli_output::escapes::Strip;
 use cli_output::tables::{indented, pairs, plain, ranked_table, table};
 use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionReport};
 use platform_proto::http::{BuddyList, CalendarKind, CalendarView, HelpView};
-use platform_spec::Zone;
+use platform_spec::{Zone, duration};
 
 /// Commands and next steps that a cluster names.
 const MOST_NAMED: usize = 4;

@@ -12,6 +12,7 @@ use crate::runs::{Cancellation, Run, RunPhase, StopReason, unknown_run};
 use crate::state::{Event, Outcome, State};
 use coordinator_admission::policy::{IdlePolicy, IdleStep, Idleness, Justification};
 use coordinator_admission::{Refusal, RefusalKind};
+use platform_spec::idle_duration;
 use platform_spec::{CHECKPOINTS_LEVEL, RunId, utc_text};
 
 /// Who ends a run whose devices idled for too long.
@@ -101,7 +102,7 @@ impl State {
             by: BY_POLICY.to_owned(),
             reason: Some(format!(
                 "its devices idled for {}, which cost {}",
-                span_words(idle.seen_until_us.saturating_sub(idle.since_us)),
+                idle_duration(idle.seen_until_us.saturating_sub(idle.since_us)),
                 money_text(cost_micro, &currency)
             )),
         });
@@ -187,11 +188,11 @@ impl State {
         if for_ms == 0 || for_ms > longest_ms {
             let allowed = match longest_ms {
                 0 => "none: the policy takes no justification".to_owned(),
-                _ => format!("up to {}", span_words(longest_ms.saturating_mul(1000))),
+                _ => format!("up to {}", idle_duration(longest_ms.saturating_mul(1000))),
             };
             return Err(Refusal::refused(format!(
                 "a justification for {} is not within the policy",
-                span_words(for_ms.saturating_mul(1000))
+                idle_duration(for_ms.saturating_mul(1000))
             ))
             .allowed(allowed)
             .hint("justify it again when that is over"));
@@ -230,7 +231,7 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Refusal> {
         if let Some(ms) = wait_ms.filter(|ms| !in_range(*ms)) {
             return Err(Refusal::invalid(format!(
                 "a wait of {} before the {what} of idle devices is out of range",
-                span_words(ms.saturating_mul(1000))
+                idle_duration(ms.saturating_mul(1000))
             ))
             .allowed("1 s to 30 d, or off"));
         }
@@ -240,7 +241,7 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Refusal> {
     {
         return Err(Refusal::invalid(format!(
             "a stop after {} of idle devices does not come after its warning",
-            span_words(stop_ms.saturating_mul(1000))
+            idle_duration(stop_ms.saturating_mul(1000))
         ))
         .allowed("a warning, and a stop later than that")
         .hint("turn the stop off with: --idle-stop-after off"));
@@ -255,19 +256,9 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Refusal> {
     if idle.longest_justification_ms > LONGEST_IDLE_MS {
         return Err(Refusal::invalid(format!(
             "a justification for {} is out of range",
-            span_words(idle.longest_justification_ms.saturating_mul(1000))
+            idle_duration(idle.longest_justification_ms.saturating_mul(1000))
         ))
         .allowed("0 s to 30 d"));
     }
     Ok(())
-}
-
-/// A span of time in its largest unit that divides it well enough: `45 s`, `30 min`, `2 h`.
-fn span_words(span_us: u64) -> String {
-    let seconds = span_us / 1_000_000;
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        _ => format!("{} h", seconds / 3_600),
-    }
 }

@@ -3,6 +3,7 @@
 use super::counts::AdoptionCounts;
 use super::outside::{EXPERIMENT_MINUTES, SERVICE_HOURS};
 use super::{MINUTE_US, counted, hours};
+use platform_spec::duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -44,16 +45,6 @@ pub struct FigureSummary {
 
 fn ratio(part: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| part as f64 / whole as f64)
-}
-
-/// `47m`, `1h 05m`, `3d 02h`; rounded down.
-fn duration(us: u64) -> String {
-    match us / MINUTE_US {
-        0 => format!("{}s", us / 1_000_000),
-        minutes @ ..60 => format!("{minutes}m"),
-        minutes @ ..2_880 => format!("{}h {:02}m", minutes / 60, minutes % 60),
-        minutes => format!("{}d {:02}h", minutes / 1_440, minutes % 1_440 / 60),
-    }
 }
 
 impl AdoptionFigure {

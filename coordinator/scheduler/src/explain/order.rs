@@ -5,6 +5,7 @@ use coordinator_admission::policy::PoolOrder;
 use coordinator_core::queues::{LAST_LEVEL, OVERDUE, level_of};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use platform_spec::decision_duration_ms;
 
 const US_PER_GPU_HOUR_MILLI: u128 = 1000 * 3_600 * 1_000_000;
 
@@ -20,7 +21,7 @@ pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
     if place.level() == OVERDUE {
         return Some(format!(
             "it has waited for {}, as long as pool {name} lets a run wait, and goes before others of its tenant and priority",
-            span(pool.age_bound_ms)
+            decision_duration_ms(pool.age_bound_ms)
         ));
     }
     let standing = match (pool.order, run.predicted_ms) {
@@ -34,7 +35,7 @@ pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
         }
         (_, Some(predicted_ms)) => format!(
             "pool {name} takes the shortest first: it is predicted to take {}",
-            span(predicted_ms)
+            decision_duration_ms(predicted_ms)
         ),
         (_, None) => format!(
             "pool {name} takes the shortest first, and nothing tells how long this one takes: it goes last until then (--time-limit would tell)"
@@ -42,41 +43,10 @@ pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
     };
     Some(format!(
         "{standing}; it goes first once it has waited for {}",
-        span(state.overdue_after_ms(run, pool))
+        decision_duration_ms(state.overdue_after_ms(run, pool))
     ))
 }
 
 fn hundredths(hundredths: u128) -> String {
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
-}
-
-/// A length of time in its largest unit that says it without a rest of more than a tenth.
-fn span(milliseconds: u64) -> String {
-    for (unit, length_ms) in [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000)] {
-        let (count, rest) = (milliseconds / length_ms, milliseconds % length_ms);
-        if count >= 10 || (count > 0 && rest == 0) {
-            return format!("{count} {unit}");
-        }
-    }
-    format!("{} s", milliseconds.div_ceil(1000))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_length_of_time_is_said_in_its_largest_unit() {
-        for (milliseconds, said) in [
-            (400, "1 s"),
-            (90_000, "90 s"),
-            (60_000, "1 min"),
-            (5_400_000, "90 min"),
-            (86_400_000, "1 d"),
-            (100_000_000, "27 h"),
-            (3_600_000_000, "41 d"),
-        ] {
-            assert_eq!(span(milliseconds), said);
-        }
-    }
 }

@@ -10,6 +10,7 @@ use cli_output::tables::plain;
 use cli_project::pack::Listing;
 use indicatif::{ProgressBar, ProgressStyle};
 use platform_proto::http::{MetricLatest, Progress, RunView, WatchLine};
+use platform_spec::duration;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -293,7 +294,7 @@ fn moving_line(
     let mut parts = vec![printer.err.bold(&run.id), printer.err.state(&run.state)];
     match (&run.detail, run.started_us) {
         (Some(detail), None) => parts.push(plain(detail)),
-        (_, Some(start)) => parts.push(cli_output::amounts::duration(
+        (_, Some(start)) => parts.push(duration(
             cli_output::amounts::now_us().saturating_sub(start),
         )),
         (None, None) => {}
