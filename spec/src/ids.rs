@@ -290,6 +290,14 @@ pub struct MemberKey {
     pub member: u32,
 }
 
+/// Whether `text` is a SHA-256 in lowercase hexadecimal, and so a valid name of a stored file.
+pub fn is_sha256(text: &str) -> bool {
+    text.len() == 64
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

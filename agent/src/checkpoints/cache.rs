@@ -7,9 +7,9 @@
 //! time is set to zero, which any later write undoes. Entries are not synced, so a new agent starts with an empty cache.
 
 use agent_host::beneath;
-use agent_runtime::cache::blobs::is_sha256;
 use cap_std::fs::Dir;
 use platform_spec::checkpoints::CheckpointFile;
+use platform_spec::is_sha256;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;

@@ -10,8 +10,8 @@
 
 pub mod reader;
 
-use agent_runtime::cache::blobs::is_sha256;
 use platform_spec::checkpoints::{CheckpointFile, Shard};
+use platform_spec::is_sha256;
 use platform_spec::journal::{LONGEST_RECORD_BYTES, too_long};
 use serde::Deserialize;
 use std::borrow::Cow;

@@ -49,7 +49,7 @@ pub use dump::check_dump;
 pub use error::TrackingError;
 pub use limits::{MAX_CALL_BYTES, MAX_KEYS_PER_RUN, MAX_NAME_BYTES, MAX_SERIES_POINTS};
 pub use metrics::points::{CHUNK_POINTS, Point};
-pub use names::{check_not_log, is_sha256, is_tracked_run};
+pub use names::{check_not_log, is_tracked_run};
 pub use registry::NewVersion;
 pub use runs::details::RunDetails;
 pub use runs::edits::{Batch, NewRun, RunChange};

@@ -3,11 +3,6 @@
 
 use crate::limits::MAX_NAME_BYTES;
 
-/// Whether `text` is a SHA-256 as it is written everywhere here: 64 lower-case hexadecimal digits.
-pub fn is_sha256(text: &str) -> bool {
-    text.len() == 64 && is_lower_hex(text)
-}
-
 fn is_lower_hex(text: &str) -> bool {
     text.bytes()
         .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))

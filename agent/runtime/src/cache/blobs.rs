@@ -6,6 +6,7 @@
 
 use crate::attempt::LaunchFailure;
 use futures::future::BoxFuture;
+use platform_spec::is_sha256;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::fs;
@@ -255,14 +256,6 @@ pub async fn has_hash(mut file: fs::File, sha256: &str) -> io::Result<bool> {
         }
     });
     Ok(hash.await.map_err(io::Error::other)?? == sha256)
-}
-
-/// Whether a text is a lower-case SHA-256.
-pub fn is_sha256(text: &str) -> bool {
-    text.len() == 64
-        && text
-            .bytes()
-            .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
 }
 
 /// What tells what belongs to an agent with this folder from what belongs to another on the same machine.

@@ -6,10 +6,11 @@
 //! can (XFS, Btrfs); elsewhere a GiB costs what its disk takes to write it.
 
 use crate::attempt::{LaunchFailure, storage_failure};
-use crate::cache::blobs::{Blob, BlobCache, is_sha256};
+use crate::cache::blobs::{Blob, BlobCache};
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use platform_spec::is_sha256;
 use std::fs;
 use std::io::{self, Read as _};
 use std::path::Path;

@@ -7,6 +7,7 @@ use cli_client::checksum;
 use cli_output::Printer;
 use cli_output::failure::{Failure, on_path};
 use coordinator::backup::{self, Summary};
+use platform_spec::is_sha256;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -46,7 +47,7 @@ pub struct Contents {
 
 /// The path of a file in a backup or in a coordinator's data folder.
 pub fn blob_path(folder: &Path, sha256: &str) -> Result<PathBuf, Failure> {
-    if !agent_runtime::cache::blobs::is_sha256(sha256) {
+    if !is_sha256(sha256) {
         return Err(Failure::error(format!(
             "the list of files has {sha256:?}, which is not a SHA-256"
         )));

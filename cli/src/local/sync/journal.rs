@@ -3,9 +3,9 @@
 
 use agent::journal::reader::{Cursor, is_writer, open, segments};
 use agent::journal::{lost, sequence_of};
-use agent_runtime::cache::blobs::is_sha256;
 use cli_output::failure::{Failure, on_path};
 use platform_proto::http::{JournalAnswer, RecordResult};
+use platform_spec::is_sha256;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};

@@ -15,7 +15,7 @@ use coordinator_admission::policy::Role;
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
 use platform_proto::http::{ArtifactView, FileList};
-use platform_spec::{LARGEST_BLOB_BYTES, TenantName};
+use platform_spec::{LARGEST_BLOB_BYTES, TenantName, is_sha256};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 const MOST_LIST_BYTES: u64 = 16 * 1024 * 1024;
 
 pub(crate) fn check_address(sha256: &str) -> Result<(), ApiError> {
-    if coordinator_tracking::is_sha256(sha256) {
+    if is_sha256(sha256) {
         Ok(())
     } else {
         Err(

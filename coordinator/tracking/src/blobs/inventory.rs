@@ -1,6 +1,6 @@
 //! Lists a blob store. The list comes from the disk and not from an index, so that it notices deleted files.
 
-use crate::names::is_sha256;
+use platform_spec::is_sha256;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;

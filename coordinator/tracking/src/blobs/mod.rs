@@ -12,7 +12,6 @@ mod staging;
 
 pub use inventory::{BlobId, Inventory, blob_id};
 
-use crate::names::is_sha256;
 use crate::{DiskReserve, DiskSpace};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -20,6 +19,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{GetResult, GetResultPayload, ObjectStore, ObjectStoreExt};
+use platform_spec::is_sha256;
 use sha2::{Digest, Sha256};
 use staging::StagedFile;
 use std::io::{self, Read as _};
