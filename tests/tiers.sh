@@ -6,6 +6,7 @@
 DEFAULT_E2E=(
   main_job::
   roles::
+  sdk::python_and_rust_send_the_same_records
   checkpoints::a_retry_and_a_new_run_resume
   outputs::every_written_file
   replication::every_acknowledged_run_survives_the_kill_of_each_leader

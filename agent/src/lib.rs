@@ -7,7 +7,6 @@
 mod checkpoints;
 mod config;
 mod critical_task;
-pub mod journal;
 pub mod launcher;
 pub mod membership;
 mod outputs;

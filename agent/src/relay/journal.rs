@@ -4,32 +4,30 @@
 //! are left alone, a torn last line is not a record yet, and links lead nowhere.
 
 use crate::checkpoints::SnapshotCache;
-use crate::journal::reader::{Cursor, READ_BYTES, is_writer, segments};
-use crate::journal::{
-    Sifted, Skipped, checkpoint_files, files_of, last_checkpoint_us, lost, sequence_of,
-};
-use crate::session::transfer::{Appended, Transfer, TransferError};
+use crate::session::transfer::{Transfer, TransferError};
 use agent_core::Key;
 use agent_host::beneath;
+use agent_journal::{
+    Appended, Destination, Piece, SendError, Sender, Sifted, Skipped, checkpoint_files, files_of,
+    is_writer, last_checkpoint_us, lost,
+};
 use agent_runtime::attempt::{Attempt, logs, uploads};
 use cap_std::fs::Dir;
 use futures::StreamExt as _;
 use platform_spec::checkpoints::CheckpointFile;
+use platform_spec::journal::sequence_of;
 use rustix::io::Errno;
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 
 /// Each is on the coordinator's disk before it is answered: a run may keep thousands of small ones.
 const FILES_AT_ONCE: usize = 8;
-const WATERMARK: &str = "watermark";
-const RESULTS: &str = "results.ndjson";
 
 /// Where sending one attempt's journals stands. Lost with the agent, rebuilt from the disk: the store
 /// skips what it has.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    writers: BTreeMap<(String, String), Cursor>,
+    writers: BTreeMap<(String, String), Sender>,
     /// Loaded on first use.
     uploaded: Option<BTreeSet<String>>,
     /// Run and name of writers that the store never takes.
@@ -106,69 +104,75 @@ impl Progress {
     }
 
     async fn drain_writer(&mut self, call: &Call<'_>, ended: bool) -> Result<u64, TransferError> {
-        let Call {
-            attempt,
-            run_folder,
-            run,
-            writer,
-            ..
-        } = *call;
-        let name = (run.to_owned(), writer.to_owned());
+        let name = (call.run.to_owned(), call.writer.to_owned());
         if self.refused.contains(&name) {
             return Ok(0);
         }
-        let Some(folder) = beneath::folder(run_folder, writer)? else {
+        let Some(folder) = beneath::folder(call.run_folder, call.writer)? else {
             return Ok(0);
         };
-        let cursor = match self.writers.entry(name) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let watermark = match kept_watermark(&folder)? {
-                    Some(watermark) => watermark,
-                    None => call.send(Vec::new()).await?.watermark,
-                };
-                new.insert(Cursor::after(watermark))
-            }
+        let mut destination = GrpcDestination {
+            call,
+            uploaded: &mut self.uploaded,
+            checkpointed_us: &mut self.checkpointed_us,
+            records: 0,
         };
-        let mut sent = 0;
-        while let Some(mut piece) = cursor.next(&folder, ended)? {
-            // Who would lose least is asked before the store has answered, and without one too.
-            let saved_us = last_checkpoint_us(&piece.sifted.lines);
-            self.checkpointed_us = self.checkpointed_us.max(saved_us);
-            if piece.sifted.records > 0 {
-                let uploaded = self.uploaded.get_or_insert_with(|| {
-                    uploads::list(attempt).map(|file| file.sha256).collect()
-                });
-                call.send_files(&mut piece.sifted, uploaded).await?;
-                let answer = match call.append(&mut piece.sifted).await {
-                    Err(TransferError::Conflict { why, watermark }) => {
-                        // From the first line on disk: what the store has is left out.
-                        *cursor = Cursor::after(watermark);
-                        return Err(TransferError::Conflict { why, watermark });
-                    }
-                    other => other?,
-                };
-                record_results(&folder, cursor.watermark, &answer.results)?;
-                cursor.watermark = cursor.watermark.max(answer.watermark);
-                beneath::replace(&folder, WATERMARK, cursor.watermark.to_string().as_bytes())?;
-                sent += piece.sifted.records;
+        let sender = self.writers.entry(name).or_default();
+        match sender.drain(&folder, ended, &mut destination).await {
+            Ok(()) => Ok(destination.records),
+            Err(SendError::Conflict { why, watermark }) => {
+                Err(TransferError::Conflict { why, watermark })
             }
-            if let Some(first) = piece.sifted.skipped.first() {
-                let count = piece.sifted.skipped.len();
-                let line = piece.line_number(&folder, first)?;
-                let mut text = format!(
-                    "line {line} of {run}/{writer}/{} was not recorded: {}",
-                    piece.name, first.why
-                );
-                if count > 1 {
-                    text.push_str(&format!(" (and {} more)", count - 1));
-                }
-                tell(attempt, count, &text);
-            }
-            cursor.pass(&piece);
+            Err(SendError::Disk(error)) => Err(error.into()),
+            Err(SendError::Destination(error)) => Err(error),
         }
-        cursor.remove_passed(&folder)?;
-        Ok(sent)
+    }
+}
+
+/// The tracking store, reached through the agent's connection to the coordinator.
+struct GrpcDestination<'a> {
+    call: &'a Call<'a>,
+    uploaded: &'a mut Option<BTreeSet<String>>,
+    checkpointed_us: &'a mut Option<u64>,
+    records: u64,
+}
+
+impl Destination for GrpcDestination<'_> {
+    type Error = TransferError;
+
+    async fn upload_files(&mut self, batch: &mut Sifted) -> Result<(), TransferError> {
+        // Preemption needs the time of the last checkpoint even while the store is down.
+        *self.checkpointed_us = last_checkpoint_us(&batch.lines).max(*self.checkpointed_us);
+        let attempt = self.call.attempt;
+        let uploaded = self
+            .uploaded
+            .get_or_insert_with(|| uploads::list(attempt).map(|file| file.sha256).collect());
+        self.call.send_files(batch, uploaded).await
+    }
+
+    async fn append(&mut self, batch: &mut Sifted) -> Result<Appended, SendError<TransferError>> {
+        self.call.append(batch).await.map_err(|error| match error {
+            TransferError::Conflict { why, watermark } => SendError::Conflict { why, watermark },
+            error => SendError::Destination(error),
+        })
+    }
+
+    fn finish(&mut self, folder: &Dir, piece: &Piece) -> io::Result<()> {
+        self.records += piece.sifted.records;
+        if let Some(first) = piece.sifted.skipped.first() {
+            let Call { run, writer, .. } = self.call;
+            let count = piece.sifted.skipped.len();
+            let line = piece.line_number(folder, first)?;
+            let mut text = format!(
+                "line {line} of {run}/{writer}/{} was not recorded: {}",
+                piece.name, first.why
+            );
+            if count > 1 {
+                text.push_str(&format!(" (and {} more)", count - 1));
+            }
+            tell(self.call.attempt, count, &text);
+        }
+        Ok(())
     }
 }
 
@@ -262,7 +266,7 @@ impl Call<'_> {
     /// is asked line by line, and a record stands for each that it never takes.
     async fn append(&self, sifted: &mut Sifted) -> Result<Appended, TransferError> {
         match self.send(sifted.lines.clone()).await {
-            Err(TransferError::Refused(_)) => {}
+            Err(TransferError::Refused(_)) if sifted.records > 0 => {}
             other => return other,
         }
         let mut all = Appended::default();
@@ -338,63 +342,6 @@ fn is_nested(run: &str, own: &str) -> bool {
         .is_some_and(|rest| rest.len() == 8 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// How far the journal was sent, by the disk; none where that cannot be, so that the store has to be asked. By one that
-/// is too low, lines which were sent and removed would be told of as lost, and by one too high others never sent.
-fn kept_watermark(folder: &Dir) -> io::Result<Option<u64>> {
-    // A number of 64 bits has 20 digits.
-    let mut text = String::new();
-    let read =
-        beneath::open(folder, WATERMARK).and_then(|file| file.take(32).read_to_string(&mut text));
-    let kept: Option<u64> = read.ok().and_then(|_| text.trim().parse().ok());
-    let segments = segments(folder)?;
-    match kept {
-        Some(kept) => {
-            let last = last_sequence(folder, &segments)?;
-            Ok(Some(kept).filter(|kept| last.is_none_or(|last| *kept <= last)))
-        }
-        None if segments.first().is_some_and(|(number, _)| *number > 1) => Ok(None),
-        None => Ok(Some(0)),
-    }
-}
-
-/// The last sequence on the disk, if it stands near the end.
-fn last_sequence(folder: &Dir, segments: &[(u64, String)]) -> io::Result<Option<u64>> {
-    for (_, name) in segments.iter().rev() {
-        let mut file = beneath::open(folder, name)?;
-        let begin = file.metadata()?.len().saturating_sub(READ_BYTES);
-        file.seek(SeekFrom::Start(begin))?;
-        let mut end = Vec::new();
-        file.take(READ_BYTES).read_to_end(&mut end)?;
-        // What stands behind the last newline is no line yet.
-        let mut lines = end.rsplit(|byte| *byte == b'\n').skip(1);
-        if let Some(sequence) = lines.find_map(sequence_of) {
-            return Ok(Some(sequence));
-        }
-    }
-    Ok(None)
-}
-
-fn record_results(folder: &Dir, watermark: u64, results: &[String]) -> io::Result<()> {
-    #[derive(serde::Deserialize)]
-    struct Answered {
-        sequence: u64,
-    }
-    let mut text = String::new();
-    for result in results {
-        // An answer given again after a break is on disk already.
-        let new = serde_json::from_str::<Answered>(result)
-            .is_ok_and(|answered| answered.sequence > watermark);
-        if new {
-            text.push_str(result);
-            text.push('\n');
-        }
-    }
-    if text.is_empty() {
-        return Ok(());
-    }
-    beneath::append(folder, RESULTS, text.as_bytes())
-}
-
 /// The agent's own writer for a member.
 pub(super) fn agent_writer(key: Key) -> String {
     format!("agent-{}-{}", key.attempt, key.member)
@@ -403,49 +350,6 @@ pub(super) fn agent_writer(key: Key) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::fs;
-    use tempfile::TempDir;
-
-    fn open(folder: &TempDir) -> Dir {
-        beneath::root(folder.path()).unwrap().unwrap()
-    }
-
-    fn tags(sequences: impl IntoIterator<Item = u64>) -> String {
-        let line = |sequence| format!("{{\"s\":{sequence},\"k\":\"tags\",\"tags\":{{}}}}\n");
-        sequences.into_iter().map(line).collect()
-    }
-
-    #[test]
-    fn a_watermark_that_cannot_be_is_asked_of_the_store() {
-        let kept = |segments: &[(&str, String)], watermark: Option<&str>| {
-            let folder = tempfile::tempdir().unwrap();
-            for (name, lines) in segments {
-                fs::write(folder.path().join(name), lines).unwrap();
-            }
-            if let Some(watermark) = watermark {
-                fs::write(folder.path().join(WATERMARK), watermark).unwrap();
-            }
-            kept_watermark(&open(&folder)).unwrap()
-        };
-        let first = ("00000001.ndjson", tags(1..=9) + "{\"s\":10,");
-        let second = ("00000002.ndjson", tags(10..=12));
-        let begun = ("00000003.ndjson", String::new());
-        for (segments, watermark, expected) in [
-            (vec![first.clone()], None, Some(0)),
-            (vec![first.clone()], Some(""), Some(0)),
-            (vec![first.clone()], Some("9"), Some(9)),
-            (vec![first.clone()], Some("10"), None),
-            (vec![second.clone()], Some("\0\0"), None),
-            (vec![second.clone()], None, None),
-            (vec![second.clone(), begun.clone()], Some("12"), Some(12)),
-            (vec![second, begun.clone()], Some("92"), None),
-            (vec![begun], Some("12"), Some(12)),
-            (vec![], Some("12"), Some(12)),
-        ] {
-            let found = kept(&segments, watermark);
-            assert_eq!(found, expected, "{segments:?} {watermark:?}");
-        }
-    }
 
     #[test]
     fn only_names_of_the_grammar_are_sent() {

@@ -7,10 +7,10 @@
 mod journal;
 
 use crate::checkpoints::FolderSaver;
-use crate::journal::lost;
 use crate::outputs::{self, Outputs};
 use crate::session::transfer::{Transfer, TransferError};
 use agent_core::Key;
+use agent_journal::lost;
 use agent_runtime::attempt::records::{self, RETIRED};
 use agent_runtime::attempt::{Attempt, logs, secrets, state};
 use futures::StreamExt;

@@ -6,6 +6,7 @@ use crate::config::{AgentConfig, AgentError};
 use crate::serving::listener::Gatekeeper;
 use agent_core::Key;
 use agent_host::tree::blocking;
+use agent_journal::Appended;
 use agent_runtime::attempt::secrets::SecretSource;
 use agent_runtime::attempt::{LaunchFailure, journal};
 use agent_runtime::cache::blobs::{BlobSource, FetchError, has_hash};
@@ -69,13 +70,6 @@ fn refused(status: &tonic::Status) -> TransferError {
         // Also a token that is refused: an operator may mend that.
         _ => TransferError::Unavailable(text),
     }
-}
-
-/// The answer to an append.
-#[derive(Debug, Default)]
-pub(crate) struct Appended {
-    pub(crate) watermark: u64,
-    pub(crate) results: Vec<String>,
 }
 
 /// The bulk side of the coordinator.

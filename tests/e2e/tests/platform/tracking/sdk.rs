@@ -126,6 +126,14 @@ fn what_is_logged_without_a_server_is_sent_later_by_sync() {
 }
 
 #[test]
+fn python_and_rust_send_the_same_records() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/compare_senders.py");
+    let mut command = Command::new("python3");
+    command.arg(script).arg(platform_e2e::binary());
+    finish(command.env("PYTHONPATH", sdk())).expect(0);
+}
+
+#[test]
 fn a_server_that_dies_in_the_middle_loses_nothing_and_blocks_nothing() {
     let mut platform = Platform::start();
     let go = platform.folder().join("go");

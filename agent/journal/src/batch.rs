@@ -5,18 +5,13 @@
 //! ever: a line without a sequence, one too long for a call, and a sequence that skips others. Skipped
 //! sequences are told to the store as a record of kind `lost`, so that the writer's numbers have no gap
 //! and the run's record says what is missing (docs/reference/journal.md). Whether a number skips others or
-//! is damaged itself only the line behind it tells: until that is there, the line waits. Only
-//! [`reader`] reads the disk.
-
-pub mod reader;
+//! is damaged itself only the line behind it tells: until that is there, the line waits.
 
 use platform_spec::checkpoints::{CheckpointFile, Shard};
 use platform_spec::is_sha256;
-use platform_spec::journal::{LONGEST_RECORD_BYTES, too_long};
+use platform_spec::journal::{LONGEST_RECORD_BYTES, sequence_of, too_long};
 use serde::Deserialize;
 use std::borrow::Cow;
-
-pub use platform_spec::journal::sequence_of;
 
 /// A jump in the numbers past this is a damaged number, not lost records: no process logs so many.
 const LARGEST_GAP: u64 = 1 << 32;
@@ -156,23 +151,29 @@ struct Numbered<'a> {
 impl Sifted {
     /// Puts a record of kind `lost` in the place of each that refers to bytes which the store never takes.
     pub fn without(&mut self, sha256: &str, why: &str) {
+        let why = format!("the bytes of {sha256} were refused: {why}");
+        self.mark_lost(&why, |line| {
+            files_of(line).iter().any(|file| file == sha256)
+        });
+    }
+
+    /// Replaces each selected line with a record of kind `lost`.
+    pub fn mark_lost(&mut self, why: &str, is_lost: impl Fn(&[u8]) -> bool) {
         let mut lines = Vec::with_capacity(self.lines.len());
         for (at, line) in self
             .lines
             .split_inclusive(|byte| *byte == b'\n')
             .enumerate()
         {
-            let refers = files_of(line).iter().any(|file| file == sha256);
             match sequence_of(line) {
-                Some(sequence) if refers => {
-                    let why = format!("the bytes of {sha256} were refused: {why}");
-                    lines.extend_from_slice(lost(sequence, sequence, &why).as_bytes());
+                Some(sequence) if is_lost(line) => {
+                    lines.extend_from_slice(lost(sequence, sequence, why).as_bytes());
                     lines.push(b'\n');
                     let line = self.origin(at);
                     self.skipped.push(Skipped {
                         line,
                         sequence: Some(sequence),
-                        why,
+                        why: why.to_owned(),
                     });
                 }
                 _ => lines.extend_from_slice(line),

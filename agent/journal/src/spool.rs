@@ -1,41 +1,31 @@
-//! One writer's journal on disk: its segments, how far it is acknowledged, and whether its process
-//! still lives. Knows no server. The same rules as the SDK's own sender, so that either may take over.
+//! A user's own spool, outside any attempt: finds its writers, closes those whose process died, and deletes what is delivered.
+//!
+//! This follows links, so the agent must not use it on a workload's spool.
 
-use agent::journal::reader::{Cursor, is_writer, open, segments};
-use agent::journal::{lost, sequence_of};
-use cli_output::failure::{Failure, on_path};
-use platform_proto::http::{JournalAnswer, RecordResult};
+use crate::batch::Sifted;
+use crate::reader::{CLOSED, Cursor, is_writer, segments};
+use crate::sender::read_watermark;
+use agent_host::beneath;
+use cap_std::fs::Dir;
 use platform_spec::is_sha256;
+use platform_spec::journal::sequence_of;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// In a writer's folder: it appends nothing more.
-const CLOSED: &str = "closed";
 const DIED: &str = "the process ended without closing the run";
 
 /// One writer of one run.
 #[derive(Debug)]
 pub struct Writer {
-    folder: PathBuf,
+    /// `SPOOL/RUN/WRITER`.
+    pub folder: PathBuf,
     /// Run.
     pub run: String,
     /// Name.
     pub name: String,
-    /// Highest sequence that the store has.
-    watermark: u64,
-    cursor: Cursor,
-}
-
-/// Lines that follow each other, and what among them can never be sent.
-#[derive(Debug, Default)]
-pub struct Batch {
-    /// To send.
-    pub records: Vec<Record>,
-    /// File, line in it, and what is wrong with that.
-    pub skipped: Vec<String>,
 }
 
 /// One whole line.
@@ -43,8 +33,6 @@ pub struct Batch {
 pub struct Record {
     /// Sequence.
     pub sequence: u64,
-    /// The line, without its newline.
-    pub line: Vec<u8>,
     value: serde_json::Value,
 }
 
@@ -52,16 +40,21 @@ impl Record {
     fn parse(line: &[u8]) -> Option<Record> {
         Some(Record {
             sequence: sequence_of(line)?,
-            line: line.to_vec(),
             // What cannot be read behind the sequence refers to nothing here; the store answers it.
             value: serde_json::from_slice(line).unwrap_or_default(),
         })
     }
 
-    /// The store never takes the bytes it refers to: what stands for it says so.
-    pub fn lose(&mut self, why: &str) {
-        self.line = lost(self.sequence, self.sequence, why).into_bytes();
-        self.value = serde_json::Value::Null;
+    /// The records in these lines that may refer to files. Other lines are not parsed, because points are many.
+    pub fn with_files(lines: &[u8]) -> impl Iterator<Item = Record> {
+        let lines = lines.split(|byte| *byte == b'\n');
+        lines
+            .filter(|line| memchr::memmem::find(line, b"\"sha256\"").is_some())
+            .filter_map(Record::parse)
+    }
+
+    fn parse_all(lines: &[u8]) -> impl Iterator<Item = Record> {
+        lines.split(|byte| *byte == b'\n').filter_map(Record::parse)
     }
 
     fn kind(&self) -> &str {
@@ -100,7 +93,7 @@ impl Record {
 }
 
 /// Every writer in a spool, oldest first.
-pub fn writers(spool: &Path) -> Result<Vec<Writer>, Failure> {
+pub fn writers(spool: &Path) -> io::Result<Vec<Writer>> {
     let mut found = Vec::new();
     for run in folders(spool)? {
         for folder in folders(&run)? {
@@ -113,35 +106,25 @@ pub fn writers(spool: &Path) -> Result<Vec<Writer>, Failure> {
             let modified = fs::metadata(&folder)
                 .and_then(|metadata| metadata.modified())
                 .unwrap_or(UNIX_EPOCH);
-            let watermark = fs::read_to_string(folder.join("watermark"))
-                .ok()
-                .and_then(|text| text.trim().parse().ok())
-                .unwrap_or(0);
-            found.push((
-                modified,
-                Writer {
-                    folder,
-                    run,
-                    name,
-                    watermark,
-                    cursor: Cursor::after(watermark),
-                },
-            ));
+            found.push((modified, Writer { folder, run, name }));
         }
     }
     found.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| a.1.name.cmp(&b.1.name)));
     Ok(found.into_iter().map(|(_, writer)| writer).collect())
 }
 
-fn folders(parent: &Path) -> Result<Vec<PathBuf>, Failure> {
+fn folders(parent: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(parent) {
         Ok(entries) => Ok(entries
             .flatten()
             .map(|entry| entry.path())
             .filter(|path| path.is_dir())
             .collect()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(on_path("read", parent)(error)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(io::Error::other(format!(
+            "cannot read {}: {error}",
+            parent.display()
+        ))),
     }
 }
 
@@ -152,6 +135,16 @@ fn file_name(path: &Path) -> Option<String> {
 }
 
 impl Writer {
+    /// Opens its folder, unless another sender has removed it.
+    pub fn open(&self) -> io::Result<Option<Dir>> {
+        beneath::root(&self.folder)
+    }
+
+    fn watermark(&self) -> u64 {
+        let folder = self.open().ok().flatten();
+        folder.as_ref().and_then(read_watermark).unwrap_or(0)
+    }
+
     /// Where its files lie.
     pub fn files(&self) -> PathBuf {
         self.folder.parent().unwrap_or(&self.folder).join("files")
@@ -159,7 +152,7 @@ impl Writer {
 
     /// Its segments in their order, with their numbers.
     fn segments(&self) -> Vec<(u64, PathBuf)> {
-        let folder = open(&self.folder).ok().flatten();
+        let folder = self.open().ok().flatten();
         let segments = folder.and_then(|folder| segments(&folder).ok());
         let segments = segments.unwrap_or_default().into_iter();
         let segments = segments.map(|(number, name)| (number, self.folder.join(name)));
@@ -176,92 +169,26 @@ impl Writer {
     }
 
     /// How many records are left.
-    pub fn unsent(&self) -> Result<u64, Failure> {
-        let mut cursor = Cursor::after(self.watermark);
-        let mut count = 0;
-        loop {
-            // As if it wrote no more: what it adds meanwhile is counted nowhere.
-            let batch = self.read(&mut cursor, true)?;
-            if batch.records.is_empty() {
-                return Ok(count);
-            }
-            count += batch.records.len() as u64;
-        }
-    }
-
-    /// The next whole lines above the watermark; none when nothing is left. A torn last line is not a
-    /// record yet, and a number that jumps waits for the line behind it while there may come one.
-    pub fn batch(&mut self) -> Result<Batch, Failure> {
-        let mut cursor = std::mem::take(&mut self.cursor);
-        let batch = self.read(&mut cursor, false);
-        self.cursor = cursor;
-        batch
-    }
-
-    fn read(&self, cursor: &mut Cursor, ended: bool) -> Result<Batch, Failure> {
-        let failed = || on_path("read", &self.folder);
-        let mut batch = Batch::default();
-        let Some(folder) = open(&self.folder).map_err(failed())? else {
-            return Ok(batch);
+    pub fn unsent(&self) -> io::Result<u64> {
+        let Some(folder) = self.open()? else {
+            return Ok(0);
         };
-        while batch.records.is_empty()
-            && let Some(piece) = cursor.next(&folder, ended).map_err(failed())?
-        {
-            let path = self.folder.join(&piece.name);
-            // Where a record stands for it the store's answer tells of it.
-            let skipped = piece.sifted.skipped.iter();
-            for skipped in skipped.filter(|skipped| skipped.sequence.is_none()) {
-                let line = piece.line_number(&folder, skipped).map_err(failed())?;
-                let why = &skipped.why;
-                let told = format!("line {line} of {}: {why}", path.display());
-                batch.skipped.push(told);
-            }
-            let lines = piece.sifted.lines.split(|byte| *byte == b'\n');
-            batch.records = lines.filter_map(Record::parse).collect();
+        let mut cursor = Cursor::after(self.watermark());
+        let mut count = 0;
+        // As if it wrote no more: what it adds meanwhile is counted nowhere.
+        while let Some(piece) = cursor.next(&folder, true)? {
+            count += piece.sifted.records;
             cursor.pass(&piece);
-            cursor.watermark = cursor.watermark.max(piece.sifted.last_sequence);
+            cursor.watermark = piece.sifted.last_sequence;
         }
-        Ok(batch)
+        Ok(count)
     }
 
-    /// The store holds up to `watermark`: reading starts again behind it.
-    pub fn start_after(&mut self, watermark: u64) {
-        self.watermark = watermark;
-        self.cursor = Cursor::after(watermark);
-    }
-
-    /// A batch was answered: results are kept for the SDK, and what is delivered is deleted.
-    pub fn taken(&mut self, batch: &[Record], answer: &JournalAnswer) -> Result<(), Failure> {
-        // Answers first: should we die in between, the same lines are sent and answered again.
-        if !answer.results.is_empty() {
-            append_results(&self.folder.join("results.ndjson"), &answer.results)
-                .map_err(on_path("write", &self.folder))?;
+    /// Deletes the files of a delivered batch. The store has them now, even if a later record names them again.
+    pub fn remove_files(&self, batch: &Sifted) {
+        for (address, _) in Record::with_files(&batch.lines).flat_map(|record| record.files()) {
+            let _ = fs::remove_file(self.files().join(address));
         }
-        self.watermark = self.watermark.max(answer.watermark);
-        let is_stuck = |last: &Record| last.sequence > answer.watermark;
-        if batch.last().is_some_and(is_stuck) {
-            self.cursor = Cursor::after(self.watermark);
-        }
-        let partial = self
-            .folder
-            .join(format!("watermark.{}", std::process::id()));
-        fs::write(&partial, self.watermark.to_string())
-            .and_then(|()| fs::rename(&partial, self.folder.join("watermark")))
-            .map_err(on_path("write", &partial))?;
-        for record in batch
-            .iter()
-            .filter(|record| record.sequence <= self.watermark)
-        {
-            for (address, _) in record.files() {
-                // The store has these bytes now, whichever record names them next.
-                let _ = fs::remove_file(self.files().join(address));
-            }
-        }
-        if let Ok(Some(folder)) = open(&self.folder) {
-            // Another sender may have removed them.
-            let _ = self.cursor.remove_passed(&folder);
-        }
-        Ok(())
     }
 
     /// Whether this writer appends nothing more. One whose process died is ended here: a torn last
@@ -274,7 +201,7 @@ impl Writer {
         self.end(&self.segments(), &marker).unwrap_or(false)
     }
 
-    fn end(&self, segments: &[(u64, PathBuf)], marker: &Path) -> std::io::Result<bool> {
+    fn end(&self, segments: &[(u64, PathBuf)], marker: &Path) -> io::Result<bool> {
         let Some((_, path)) = segments.last() else {
             return Ok(false);
         };
@@ -308,16 +235,13 @@ impl Writer {
     }
 
     /// The last sequence, when this writer opened the run, never closed it, and nobody resumed it.
-    fn unclosed(&self, segments: &[(u64, PathBuf)]) -> std::io::Result<Option<u64>> {
+    fn unclosed(&self, segments: &[(u64, PathBuf)]) -> io::Result<Option<u64>> {
         // Where the first segment is gone it was delivered, and with it the record of opening.
         let is_whole = segments.first().is_some_and(|(number, _)| *number == 1);
-        let (mut last, mut opened, mut closed) = (self.watermark, !is_whole, false);
+        let (mut last, mut opened, mut closed) = (self.watermark(), !is_whole, false);
         for (_, segment) in segments {
             let content = fs::read(segment)?;
-            for record in content
-                .split(|byte| *byte == b'\n')
-                .filter_map(Record::parse)
-            {
+            for record in Record::parse_all(&content) {
                 last = record.sequence;
                 opened |= record.kind() == "open";
                 closed |= record.kind() == "close";
@@ -342,22 +266,11 @@ impl Writer {
     }
 }
 
-fn append_results(path: &Path, results: &[RecordResult]) -> std::io::Result<()> {
-    let mut lines = String::new();
-    for result in results {
-        lines.push_str(&serde_json::to_string(result)?);
-        lines.push('\n');
-    }
-    File::options()
-        .append(true)
-        .create(true)
-        .open(path)?
-        .write_all(lines.as_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Appended, Destination, Piece, SendError, Sender};
+    use futures::FutureExt as _;
 
     const OPEN: &str =
         r#"{"s":1,"k":"open","name":"n","tags":{},"parent":null,"started_us":1,"context":{}}"#;
@@ -374,8 +287,68 @@ mod tests {
         spool
     }
 
-    fn sequences(batch: &Batch) -> Vec<u64> {
-        batch.records.iter().map(|record| record.sequence).collect()
+    /// Records what it is sent.
+    struct Store<'a> {
+        writer: &'a Writer,
+        records: Vec<Record>,
+        skipped: Vec<String>,
+        /// Replaces the next response.
+        response: Option<Result<Appended, SendError<()>>>,
+    }
+
+    impl<'a> Store<'a> {
+        fn new(writer: &'a Writer) -> Self {
+            Self {
+                writer,
+                records: Vec::new(),
+                skipped: Vec::new(),
+                response: None,
+            }
+        }
+
+        /// Returns the sequences that were sent.
+        fn drain(&mut self, sender: &mut Sender) -> Result<Vec<u64>, SendError<()>> {
+            self.records.clear();
+            let folder = self.writer.open()?.unwrap();
+            sender.drain(&folder, false, self).now_or_never().unwrap()?;
+            Ok(self.records.iter().map(|record| record.sequence).collect())
+        }
+    }
+
+    impl Destination for Store<'_> {
+        type Error = ();
+
+        async fn upload_files(&mut self, _: &mut Sifted) -> Result<(), ()> {
+            Ok(())
+        }
+
+        async fn append(&mut self, batch: &mut Sifted) -> Result<Appended, SendError<()>> {
+            self.records.extend(Record::parse_all(&batch.lines));
+            self.response
+                .take()
+                .unwrap_or(Ok(stored(batch.last_sequence)))
+        }
+
+        fn finish(&mut self, folder: &Dir, piece: &Piece) -> io::Result<()> {
+            for skipped in piece
+                .sifted
+                .skipped
+                .iter()
+                .filter(|line| line.sequence.is_none())
+            {
+                let line = piece.line_number(folder, skipped)?;
+                self.skipped.push(format!("line {line}: {}", skipped.why));
+            }
+            self.writer.remove_files(&piece.sifted);
+            Ok(())
+        }
+    }
+
+    fn stored(watermark: u64) -> Appended {
+        Appended {
+            watermark,
+            results: Vec::new(),
+        }
     }
 
     #[test]
@@ -383,12 +356,12 @@ mod tests {
         let spool = spool(&[&format!(
             "{OPEN}\n{{\"s\":2,\"k\":\"tags\",\"tags\":{{}}}}\n{{\"s\":3,\"k\":"
         )]);
-        let mut writer = writers(spool.path()).unwrap().remove(0);
+        let writer = writers(spool.path()).unwrap().remove(0);
         assert_eq!(writer.unsent().unwrap(), 2);
         assert!(writer.end_if_dead());
-        let batch = writer.batch().unwrap();
-        assert_eq!(sequences(&batch), [1, 2, 3]);
-        assert_eq!(batch.records[2].kind(), "close");
+        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        assert_eq!(store.drain(&mut sender).unwrap(), [1, 2, 3]);
+        assert_eq!(store.records[2].kind(), "close");
         assert!(writer.folder.join("closed").exists());
     }
 
@@ -411,37 +384,18 @@ mod tests {
             &format!("{OPEN}\n{artifact}\n"),
             "{\"s\":3,\"k\":\"close\",\"status\":\"finished\",\"error\":null,\"ended_us\":2}\n",
         ]);
-        let mut writer = writers(spool.path()).unwrap().remove(0);
+        let writer = writers(spool.path()).unwrap().remove(0);
         fs::create_dir_all(writer.files()).unwrap();
         fs::write(writer.files().join(&sha256), "b").unwrap();
-        let first = writer.batch().unwrap();
-        writer
-            .taken(
-                &first.records,
-                &JournalAnswer {
-                    watermark: 2,
-                    results: Vec::new(),
-                },
-            )
-            .unwrap();
+        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        assert_eq!(store.drain(&mut sender).unwrap(), [1, 2, 3]);
         assert!(!writer.files().join(&sha256).exists());
-        let second = writer.batch().unwrap();
-        assert_eq!(sequences(&second), [3]);
-        writer
-            .taken(
-                &second.records,
-                &JournalAnswer {
-                    watermark: 3,
-                    results: Vec::new(),
-                },
-            )
-            .unwrap();
         let left = writer.segments();
         assert_eq!(
             left.iter().map(|(number, _)| *number).collect::<Vec<_>>(),
             [2]
         );
-        assert_eq!(writers(spool.path()).unwrap()[0].watermark, 3);
+        assert_eq!(writers(spool.path()).unwrap()[0].watermark(), 3);
         writer.clear();
         assert!(fs::read_dir(spool.path()).unwrap().next().is_none());
     }
@@ -451,11 +405,32 @@ mod tests {
         let lines: String = (1..=4)
             .map(|s| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n"))
             .collect();
-        let spool = spool(&[&lines]);
-        let mut writer = writers(spool.path()).unwrap().remove(0);
-        assert_eq!(writer.batch().unwrap().records.len(), 4);
-        writer.start_after(2);
-        assert_eq!(sequences(&writer.batch().unwrap()), [3, 4]);
+        let conflict = SendError::Conflict {
+            why: String::new(),
+            watermark: 2,
+        };
+        for (response, resent) in [
+            (Err(conflict), vec![3, 4]),
+            (Ok(stored(2)), vec![3, 4]),
+            (Err(SendError::Destination(())), vec![1, 2, 3, 4]),
+        ] {
+            let spool = spool(&[&lines]);
+            let writer = writers(spool.path()).unwrap().remove(0);
+            let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+            store.response = Some(response);
+            assert!(store.drain(&mut sender).is_err());
+            assert_eq!(store.records.len(), 4);
+            assert_eq!(store.drain(&mut sender).unwrap(), resent);
+        }
+    }
+
+    #[test]
+    fn a_watermark_past_the_last_record_skips_nothing() {
+        let spool = spool(&[&format!("{OPEN}\n")]);
+        let writer = writers(spool.path()).unwrap().remove(0);
+        fs::write(writer.folder.join("watermark"), "95").unwrap();
+        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        assert_eq!(store.drain(&mut sender).unwrap(), [1]);
     }
 
     #[test]
@@ -465,41 +440,39 @@ mod tests {
             &format!("{}garbage\n", tags(1)),
             &[tags(3), "nothing\n".to_owned(), tags(4)].concat(),
         ]);
-        let mut writer = writers(spool.path()).unwrap().remove(0);
+        let writer = writers(spool.path()).unwrap().remove(0);
         assert_eq!(writer.unsent().unwrap(), 4);
-        let first = writer.batch().unwrap();
-        assert_eq!(sequences(&first), [1]);
+        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        assert_eq!(store.drain(&mut sender).unwrap(), [1, 2, 3, 4]);
+        let first = &store.skipped[0];
         assert!(
-            first.skipped[0].starts_with("line 2 of ") && first.skipped[0].contains("garbage"),
-            "{first:?}"
+            first.starts_with("line 2: ") && first.contains("garbage"),
+            "{first}"
         );
-        let second = writer.batch().unwrap();
-        assert_eq!(sequences(&second), [2, 3, 4]);
-        assert_eq!(second.records[0].kind(), "lost");
-        assert_eq!(second.skipped.len(), 1);
+        assert_eq!(store.records[1].kind(), "lost");
+        assert_eq!(store.skipped.len(), 2);
     }
 
     #[test]
     fn a_number_that_jumps_waits_for_the_line_behind_it_while_its_writer_lives() {
         let tags = |s: u64| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n");
         let spool = spool(&[&[tags(1), tags(400_000)].concat()]);
-        let mut writer = writers(spool.path()).unwrap().remove(0);
-        assert_eq!(sequences(&writer.batch().unwrap()), [1]);
-        let waits = writer.batch().unwrap();
-        assert!(waits.records.is_empty() && waits.skipped.is_empty());
+        let writer = writers(spool.path()).unwrap().remove(0);
         assert_eq!(writer.unsent().unwrap(), 3, "were nothing to follow");
+        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        assert_eq!(store.drain(&mut sender).unwrap(), [1]);
+        assert!(store.drain(&mut sender).unwrap().is_empty() && store.skipped.is_empty());
         fs::write(
             writer.folder.join("00000002.ndjson"),
             [tags(3), tags(4)].concat(),
         )
         .unwrap();
-        let damaged = writer.batch().unwrap();
-        assert!(damaged.skipped[0].contains("400000"), "{damaged:?}");
-        assert_eq!(sequences(&damaged), [2, 3, 4]);
+        assert_eq!(store.drain(&mut sender).unwrap(), [2, 3, 4]);
+        assert!(store.skipped[0].contains("400000"), "{:?}", store.skipped);
         // The jump of one that is closed passes nothing.
         fs::write(writer.folder.join("00000003.ndjson"), tags(9)).unwrap();
-        assert!(writer.batch().unwrap().records.is_empty());
+        assert!(store.drain(&mut sender).unwrap().is_empty());
         fs::write(writer.folder.join(CLOSED), b"").unwrap();
-        assert_eq!(sequences(&writer.batch().unwrap()), [5, 9]);
+        assert_eq!(store.drain(&mut sender).unwrap(), [5, 9]);
     }
 }

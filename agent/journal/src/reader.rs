@@ -2,20 +2,19 @@
 //!
 //! The folder may be a workload's own, which can lay links and pipes there.
 
-use super::{Behind, Sifted, Skipped, lost, sequence_of, sift};
+use crate::batch::{Behind, Sifted, Skipped, lost, sift};
 use agent_host::beneath;
 use cap_std::fs::Dir;
-use platform_spec::journal::{LONGEST_RECORD_BYTES, too_long};
+use platform_spec::journal::{LONGEST_RECORD_BYTES, sequence_of, too_long};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::path::Path;
 
 /// Read and sent at once, unless one line is longer: the store takes 4 MiB a call, and answers small ones sooner.
 pub(crate) const READ_BYTES: u64 = 1 << 20;
 /// A line that does not end within so much has no end.
 const LONGEST_PASSED_BYTES: u64 = 256 << 20;
 /// In a writer's folder: it appends nothing more.
-const CLOSED: &str = "closed";
+pub(crate) const CLOSED: &str = "closed";
 
 /// Up to where a writer's journal has been read.
 #[derive(Debug, Default)]
@@ -43,11 +42,6 @@ pub struct Piece {
 pub fn is_writer(name: &str) -> bool {
     name.strip_prefix("w-")
         .is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
-}
-
-/// The folder of a writer, if it is there.
-pub fn open(folder: &Path) -> io::Result<Option<Dir>> {
-    beneath::root(folder)
 }
 
 /// Number and name of each segment in a writer's folder, in their order.
@@ -278,7 +272,7 @@ mod tests {
     use tempfile::TempDir;
 
     fn at(folder: &TempDir) -> Dir {
-        open(folder.path()).unwrap().unwrap()
+        beneath::root(folder.path()).unwrap().unwrap()
     }
 
     #[test]

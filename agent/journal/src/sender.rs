@@ -1,0 +1,241 @@
+//! Sends one writer's records in order, and keeps the acknowledged position on disk so that any sender can resume.
+
+use crate::batch::Sifted;
+use crate::reader::{Cursor, Piece, READ_BYTES, segments};
+use agent_host::beneath;
+use cap_std::fs::Dir;
+use platform_spec::journal::sequence_of;
+use std::io::ErrorKind::{AlreadyExists, NotFound};
+use std::io::{self, Read, Seek, SeekFrom};
+
+const WATERMARK: &str = "watermark";
+const RESULTS: &str = "results.ndjson";
+
+/// The tracking store, as one writer's sender reaches it.
+pub trait Destination {
+    /// Why a request failed.
+    type Error;
+
+    /// Uploads the files that the records refer to. Marks a record as lost if the store will never accept its file.
+    fn upload_files(&mut self, batch: &mut Sifted)
+    -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Appends the records. An empty batch only queries the watermark.
+    fn append(
+        &mut self,
+        batch: &mut Sifted,
+    ) -> impl Future<Output = Result<Appended, SendError<Self::Error>>>;
+
+    /// Called once the records of a piece are stored, to report its skipped lines and clean up.
+    fn finish(&mut self, folder: &Dir, piece: &Piece) -> io::Result<()>;
+}
+
+/// The store's response to an append.
+#[derive(Debug, Default)]
+pub struct Appended {
+    /// The writer's highest stored sequence number.
+    pub watermark: u64,
+    /// A JSON object for each record that has a result, such as an error or a model version.
+    pub results: Vec<String>,
+}
+
+/// Why sending stopped. Unacknowledged records stay on disk.
+#[derive(Debug)]
+pub enum SendError<E> {
+    /// The store has fewer records than expected. The next call of [`Sender::drain`] resends the missing ones.
+    Conflict {
+        /// The error message.
+        why: String,
+        /// The writer's highest stored sequence number.
+        watermark: u64,
+    },
+    /// The writer's folder cannot be read or written.
+    Disk(io::Error),
+    /// A request failed.
+    Destination(E),
+}
+
+impl<E> From<io::Error> for SendError<E> {
+    fn from(error: io::Error) -> Self {
+        Self::Disk(error)
+    }
+}
+
+/// Sends the journal of one writer.
+#[derive(Debug, Default)]
+pub struct Sender {
+    /// Restored from the watermark on first use.
+    cursor: Option<Cursor>,
+}
+
+impl Sender {
+    /// Sends all records in the writer's `folder` and deletes the delivered segments. `ended` means that the writer appends
+    /// nothing more.
+    pub async fn drain<D: Destination>(
+        &mut self,
+        folder: &Dir,
+        ended: bool,
+        destination: &mut D,
+    ) -> Result<(), SendError<D::Error>> {
+        let cursor = match &mut self.cursor {
+            Some(cursor) => cursor,
+            unset => unset.insert(Cursor::after(match kept_watermark(folder)? {
+                Some(watermark) => watermark,
+                None => destination.append(&mut Sifted::default()).await?.watermark,
+            })),
+        };
+        while let Some(mut piece) = cursor.next(folder, ended)? {
+            if piece.sifted.records > 0 {
+                let sent = send(folder, cursor, &mut piece.sifted, destination).await;
+                if let Err(SendError::Conflict { watermark, .. }) = sent {
+                    *cursor = Cursor::after(watermark);
+                }
+                sent?;
+            }
+            destination.finish(folder, &piece)?;
+            cursor.pass(&piece);
+        }
+        Ok(ignore_race(cursor.remove_passed(folder))?)
+    }
+}
+
+async fn send<D: Destination>(
+    folder: &Dir,
+    cursor: &mut Cursor,
+    batch: &mut Sifted,
+    destination: &mut D,
+) -> Result<(), SendError<D::Error>> {
+    let uploaded = destination.upload_files(batch).await;
+    uploaded.map_err(SendError::Destination)?;
+    let response = destination.append(batch).await?;
+    // Results before the watermark: after a crash in between, the same lines are sent and answered again.
+    record_results(folder, cursor.watermark, &response.results)?;
+    let watermark = cursor.watermark.max(response.watermark);
+    cursor.watermark = watermark;
+    let text = watermark.to_string();
+    ignore_race(beneath::replace(folder, WATERMARK, text.as_bytes()))?;
+    if watermark < batch.last_sequence {
+        let why = format!("the store accepted no record after {watermark}");
+        return Err(SendError::Conflict { why, watermark });
+    }
+    Ok(())
+}
+
+/// Several senders may work in one folder. If another one changed the file first, at worst some records are sent twice.
+fn ignore_race(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if matches!(error.kind(), NotFound | AlreadyExists) => Ok(()),
+        other => other,
+    }
+}
+
+/// The content of the watermark file, if it is a number.
+pub(crate) fn read_watermark(folder: &Dir) -> Option<u64> {
+    // A number of 64 bits has 20 digits.
+    let file = beneath::open(folder, WATERMARK).ok()?.take(32);
+    io::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// How far the journal was sent, by the disk; none where that cannot be, so that the store has to be asked. By one that
+/// is too low, lines which were sent and removed would be told of as lost, and by one too high others never sent.
+fn kept_watermark(folder: &Dir) -> io::Result<Option<u64>> {
+    let segments = segments(folder)?;
+    match read_watermark(folder) {
+        Some(kept) => {
+            let last = last_sequence(folder, &segments)?;
+            Ok(Some(kept).filter(|kept| last.is_none_or(|last| *kept <= last)))
+        }
+        None if segments.first().is_some_and(|(number, _)| *number > 1) => Ok(None),
+        None => Ok(Some(0)),
+    }
+}
+
+/// The last sequence on the disk, if it stands near the end.
+fn last_sequence(folder: &Dir, segments: &[(u64, String)]) -> io::Result<Option<u64>> {
+    for (_, name) in segments.iter().rev() {
+        let mut file = match beneath::open(folder, name) {
+            // Another sender has delivered and removed it.
+            Err(error) if error.kind() == NotFound => continue,
+            opened => opened?,
+        };
+        let begin = file.metadata()?.len().saturating_sub(READ_BYTES);
+        file.seek(SeekFrom::Start(begin))?;
+        let mut end = Vec::new();
+        file.take(READ_BYTES).read_to_end(&mut end)?;
+        // What stands behind the last newline is no line yet.
+        let mut lines = end.rsplit(|byte| *byte == b'\n').skip(1);
+        if let Some(sequence) = lines.find_map(sequence_of) {
+            return Ok(Some(sequence));
+        }
+    }
+    Ok(None)
+}
+
+fn record_results(folder: &Dir, watermark: u64, results: &[String]) -> io::Result<()> {
+    #[derive(serde::Deserialize)]
+    struct Answered {
+        sequence: u64,
+    }
+    let mut text = String::new();
+    for result in results {
+        // An answer given again after a break is on disk already.
+        let new = serde_json::from_str::<Answered>(result)
+            .is_ok_and(|answered| answered.sequence > watermark);
+        if new {
+            text.push_str(result);
+            text.push('\n');
+        }
+    }
+    if text.is_empty() {
+        return Ok(());
+    }
+    beneath::append(folder, RESULTS, text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use tempfile::TempDir;
+
+    fn open(folder: &TempDir) -> Dir {
+        beneath::root(folder.path()).unwrap().unwrap()
+    }
+
+    fn tags(sequences: impl IntoIterator<Item = u64>) -> String {
+        let line = |sequence| format!("{{\"s\":{sequence},\"k\":\"tags\",\"tags\":{{}}}}\n");
+        sequences.into_iter().map(line).collect()
+    }
+
+    #[test]
+    fn a_watermark_that_cannot_be_is_asked_of_the_store() {
+        let kept = |segments: &[(&str, String)], watermark: Option<&str>| {
+            let folder = tempfile::tempdir().unwrap();
+            for (name, lines) in segments {
+                fs::write(folder.path().join(name), lines).unwrap();
+            }
+            if let Some(watermark) = watermark {
+                fs::write(folder.path().join(WATERMARK), watermark).unwrap();
+            }
+            kept_watermark(&open(&folder)).unwrap()
+        };
+        let first = ("00000001.ndjson", tags(1..=9) + "{\"s\":10,");
+        let second = ("00000002.ndjson", tags(10..=12));
+        let begun = ("00000003.ndjson", String::new());
+        for (segments, watermark, expected) in [
+            (vec![first.clone()], None, Some(0)),
+            (vec![first.clone()], Some(""), Some(0)),
+            (vec![first.clone()], Some("9"), Some(9)),
+            (vec![first.clone()], Some("10"), None),
+            (vec![second.clone()], Some("\0\0"), None),
+            (vec![second.clone()], None, None),
+            (vec![second.clone(), begun.clone()], Some("12"), Some(12)),
+            (vec![second, begun.clone()], Some("92"), None),
+            (vec![begun], Some("12"), Some(12)),
+            (vec![], Some("12"), Some(12)),
+        ] {
+            let found = kept(&segments, watermark);
+            assert_eq!(found, expected, "{segments:?} {watermark:?}");
+        }
+    }
+}

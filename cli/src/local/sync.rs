@@ -1,0 +1,286 @@
+//! `platform sync`: sends what training processes left in the spool, in order, each record once
+//! (docs/reference/journal.md). The store skips what it has, so this may run at any time, beside the
+//! SDK's own sender and more than once.
+
+use agent_journal::{
+    Appended, Destination, Dir, Piece, Record, SendError, Sender, Sifted, Writer, writers,
+};
+use clap::Args;
+use cli_client::{Client, Global, Payload, config, escape, parse};
+use cli_output::Printer;
+use cli_output::failure::{Failure, Outcome, exit, on_path};
+use indicatif::ProgressBar;
+use platform_proto::http::{ErrorBody, JournalAnswer};
+use platform_spec::journal::sequence_of;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const EXAMPLES: &str = "\
+A training run that could not reach its platform keeps its metrics, files and models under \
+$PLATFORM_HOME/spool. `platform sync` sends them. Sending twice stores nothing twice.";
+
+/// `platform sync`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Sync {
+    /// Spool to send [default: $PLATFORM_SPOOL, else $PLATFORM_HOME/spool]
+    #[arg(long, value_name = "DIR")]
+    pub spool: Option<PathBuf>,
+    /// Only this run's
+    #[arg(long, value_name = "RUN", value_parser = parse::run_id)]
+    pub run: Option<String>,
+    /// Say what is left to send, send nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// How often the server may report another position of a writer before sending fails.
+const CONFLICTS: u32 = 5;
+
+/// What was sent of one run.
+#[derive(Debug, Default, Serialize)]
+struct Sent {
+    records: u64,
+    files: u64,
+    refused: u64,
+}
+
+/// Where spools are: the flag, PLATFORM_SPOOL, or the home.
+fn spool_folder(flag: Option<PathBuf>) -> Result<PathBuf, Failure> {
+    match flag.or_else(|| {
+        std::env::var_os("PLATFORM_SPOOL")
+            .filter(|value| !value.is_empty())
+            .map(PathBuf::from)
+    }) {
+        Some(folder) => Ok(folder),
+        None => Ok(config::home()?.join("spool")),
+    }
+}
+
+/// `platform sync`.
+pub async fn run(global: &Global, printer: &Printer, args: Sync) -> Outcome {
+    let spool = spool_folder(args.spool)?;
+    let client = match args.dry_run {
+        true => None,
+        false => Some(global.client()?),
+    };
+    send(client.as_ref(), printer, &spool, args.run.as_deref()).await
+}
+
+/// Sends the whole spool, or one run's; without a client it only says what there is to send.
+async fn send(
+    client: Option<&Client>,
+    printer: &Printer,
+    spool: &Path,
+    only: Option<&str>,
+) -> Outcome {
+    let mut found = writers(spool).map_err(|error| Failure::error(error.to_string()))?;
+    found.retain(|writer| only.is_none_or(|run| writer.run == run));
+    let mut sent: BTreeMap<String, Sent> = BTreeMap::new();
+    let total: u64 = found.iter().map(Writer::unsent_bytes).sum();
+    let Some(client) = client else {
+        for writer in &found {
+            let unsent = writer.unsent().map_err(on_path("read", &writer.folder))?;
+            sent.entry(writer.run.clone()).or_default().records += unsent;
+        }
+        return report(printer, &sent, spool, "to send");
+    };
+    let bar = printer.byte_bar(total, "sending");
+    let mut broken = None;
+    for writer in &found {
+        let ended = writer.end_if_dead();
+        let counted = sent.entry(writer.run.clone()).or_default();
+        let mut destination = HttpDestination {
+            client,
+            printer,
+            writer,
+            sent: counted,
+            bar: &bar,
+        };
+        match destination.deliver().await {
+            Ok(()) => {}
+            Err(failure) if is_final(&failure) => {
+                // Go on with the other runs; the records of this one stay in the spool.
+                counted.refused += 1;
+                printer.note(&format!("{}: {failure}", writer.run));
+                continue;
+            }
+            Err(failure) => {
+                broken = Some(failure);
+                break;
+            }
+        }
+        if ended {
+            writer.clear();
+        }
+    }
+    bar.finish_and_clear();
+    let refused: u64 = sent.values().map(|sent| sent.refused).sum();
+    report(printer, &sent, spool, "sent")?;
+    match broken {
+        Some(failure) if failure.exit == exit::UNAVAILABLE => {
+            Err(failure.hint("nothing is lost: run `platform sync` again later"))
+        }
+        Some(failure) => Err(failure),
+        None if refused > 0 => Ok(exit::ERROR),
+        None => Ok(exit::DONE),
+    }
+}
+
+/// Whether repeating the request would fail in the same way.
+fn is_final(failure: &Failure) -> bool {
+    matches!(
+        failure.body.code.as_str(),
+        "invalid" | "not-found" | "refused" | "too-large" | "conflict" | "forbidden"
+    )
+}
+
+fn report(printer: &Printer, sent: &BTreeMap<String, Sent>, spool: &Path, verb: &str) -> Outcome {
+    printer.result(&sent, |_| {
+        let lines: Vec<String> = sent
+            .iter()
+            .map(|(run, sent)| {
+                format!(
+                    "{run}: {} records and {} files {verb}\n",
+                    sent.records, sent.files
+                )
+            })
+            .collect();
+        if lines.is_empty() {
+            format!("nothing to send in {}\n", spool.display())
+        } else {
+            lines.concat()
+        }
+    })?;
+    Ok(exit::DONE)
+}
+
+/// The tracking store, reached through the HTTP API.
+struct HttpDestination<'a> {
+    client: &'a Client,
+    printer: &'a Printer,
+    writer: &'a Writer,
+    sent: &'a mut Sent,
+    bar: &'a ProgressBar,
+}
+
+impl HttpDestination<'_> {
+    async fn deliver(&mut self) -> Result<(), Failure> {
+        let path = &self.writer.folder;
+        let Some(folder) = self.writer.open().map_err(on_path("read", path))? else {
+            return Ok(());
+        };
+        let (mut sender, mut conflicts) = (Sender::default(), 0);
+        loop {
+            match sender.drain(&folder, false, self).await {
+                Ok(()) => return Ok(()),
+                Err(SendError::Conflict { .. }) if conflicts < CONFLICTS => conflicts += 1,
+                Err(SendError::Conflict { why, .. }) => {
+                    return Err(Failure::from_server(ErrorBody {
+                        code: "conflict".to_owned(),
+                        message: why,
+                        ..ErrorBody::default()
+                    }));
+                }
+                // Another sender has delivered the writer and removed its folder.
+                Err(SendError::Disk(_)) if !path.exists() => return Ok(()),
+                Err(SendError::Disk(error)) => return Err(on_path("send", path)(error)),
+                Err(SendError::Destination(failure)) => return Err(failure),
+            }
+        }
+    }
+
+    /// Uploads a file, unless the store has it or it is gone.
+    async fn upload_file(&mut self, address: &str, path: &str) -> Result<(), Failure> {
+        if self.client.has_blob(address).await? {
+            return Ok(());
+        }
+        let Ok(file) = std::fs::File::open(self.writer.files().join(address)) else {
+            self.note(&format!("the bytes of `{path}` are no longer in the spool"));
+            return Ok(());
+        };
+        let size_bytes = file
+            .metadata()
+            .map_err(|error| Failure::error(format!("cannot read {path} in the spool: {error}")))?
+            .len();
+        let payload = Payload::File {
+            file: Arc::new(file),
+            size_bytes,
+            progress: Arc::new(|_| {}),
+        };
+        self.client.put_blob(address, payload).await?;
+        self.sent.files += 1;
+        Ok(())
+    }
+
+    fn note(&self, text: &str) {
+        self.printer.note(&format!("{}: {text}", self.writer.run));
+    }
+}
+
+impl Destination for HttpDestination<'_> {
+    type Error = Failure;
+
+    async fn upload_files(&mut self, batch: &mut Sifted) -> Result<(), Failure> {
+        let records: Vec<_> = Record::with_files(&batch.lines).collect();
+        for record in records {
+            for (address, path) in record.files() {
+                match self.upload_file(&address, &path).await {
+                    Err(failure) if is_final(&failure) && failure.body.code != "forbidden" => {
+                        let why = format!("the bytes of {path:?} were refused: {failure}");
+                        batch.mark_lost(&why, |line| sequence_of(line) == Some(record.sequence));
+                        break;
+                    }
+                    other => other?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn append(&mut self, batch: &mut Sifted) -> Result<Appended, SendError<Failure>> {
+        let (run, writer) = (escape(&self.writer.run), escape(&self.writer.name));
+        let path = format!("/v1/tracking/{run}/journal?writer={writer}");
+        let lines = batch.lines.clone().into();
+        let response = self.client.post_bytes(&path, "application/x-ndjson", lines);
+        let response: JournalAnswer = match response.await {
+            Err(failure) if failure.body.code == "conflict" => {
+                let (why, watermark) = (failure.to_string(), failure.body.watermark.unwrap_or(0));
+                return Err(SendError::Conflict { why, watermark });
+            }
+            other => other.map_err(SendError::Destination)?,
+        };
+        let mut results = Vec::new();
+        for result in response.results {
+            if let Some(error) = &result.error {
+                self.sent.refused += 1;
+                self.note(&format!(
+                    "record {} was not taken: {error}",
+                    result.sequence
+                ));
+            }
+            results.push(serde_json::to_string(&result).map_err(std::io::Error::from)?);
+        }
+        let watermark = response.watermark;
+        Ok(Appended { watermark, results })
+    }
+
+    fn finish(&mut self, folder: &Dir, piece: &Piece) -> std::io::Result<()> {
+        let (batch, path) = (&piece.sifted, self.writer.folder.join(&piece.name));
+        // Lines that were sent as `lost` are reported in the store's results.
+        for skipped in batch.skipped.iter().filter(|line| line.sequence.is_none()) {
+            let (line, path) = (piece.line_number(folder, skipped)?, path.display());
+            self.sent.refused += 1;
+            self.note(&format!(
+                "not recorded: line {line} of {path}: {}",
+                skipped.why
+            ));
+        }
+        self.sent.records += batch.records;
+        self.bar.inc(batch.lines.len() as u64);
+        self.writer.remove_files(batch);
+        Ok(())
+    }
+}
