@@ -9,9 +9,8 @@ use agent_host::clock;
 use agent_host::crash_points::around;
 use agent_key::{keep, read_or_draw};
 use platform_proto::http::{RenewalAnswer, RenewalRequest};
-use platform_transport::Backoff;
 use platform_transport::{
-    CallError, Connector, Identity, JoinToken, LIFETIME, Party, Request, SERVER_NAME,
+    Backoff, CallError, Connector, Identity, JoinToken, LIFETIME, Party, Request, SERVER_NAME,
     TransportError, call, client_config, connector,
 };
 use serde::{Deserialize, Serialize};

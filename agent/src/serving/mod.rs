@@ -7,16 +7,13 @@ pub(crate) mod listener;
 
 use agent_core::Key;
 use agent_runtime::attempt::Attempt;
-use bytes::Bytes;
 use http_body_util::Full;
-use hyper_util::rt::TokioIo;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 /// Where the Open Inference Protocol has it answer 200 while it may be asked.
 const READY_PATH: &str = "/v2/health/ready";

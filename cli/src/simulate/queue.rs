@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use cli_client::parse;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
-use cli_output::{Paint, Printer, amounts, tables};
+use cli_output::{Paint, Printer, tables};
 use coordinator_admission::Refusal;
 use coordinator_admission::policy::PoolOrder;
 use coordinator_simulation::queue::{

@@ -2,8 +2,8 @@
 
 use super::attach::{RECONNECT, client_code, client_exit, watch, watch_array};
 use cli_client::{Client, is_array, run_path};
+use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
-use cli_output::{Printer, amounts};
 use platform_proto::http::{ArrayView, RunView};
 use platform_spec::duration_ms;
 use serde::Serialize;

@@ -5,8 +5,7 @@ use cli_output::Paint;
 use cli_output::amounts::{bytes, memory, milli, money};
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::*;
-use platform_spec::Zone;
-use platform_spec::duration_ms;
+use platform_spec::{Zone, duration_ms};
 use std::collections::BTreeMap;
 
 /// Lines, or that there are none.

@@ -1,8 +1,8 @@
 //! Schedules and alerts.
 
 use crate::runs::spec::command_line;
+use cli_output::Paint;
 use cli_output::tables::{pairs, plain, ranked_table};
-use cli_output::{Paint, amounts};
 use platform_proto::http::{AlertView, Missed, Overlap, ScheduleView, Triggers};
 use platform_spec::duration_ms;
 

@@ -8,8 +8,7 @@ use cli_output::Paint;
 use cli_output::amounts::{ago, bytes, gpu_hours, memory, metric, milli, moment, money};
 use cli_output::tables::{indented, pairs, plain, ranked_table, short_name, side_by_side, table};
 use platform_proto::http::*;
-use platform_spec::duration;
-use platform_spec::duration_ms;
+use platform_spec::{duration, duration_ms};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// From start to end, or until now.

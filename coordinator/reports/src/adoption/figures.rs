@@ -2,7 +2,7 @@
 
 use super::counts::AdoptionCounts;
 use super::outside::{EXPERIMENT_MINUTES, SERVICE_HOURS};
-use super::{MINUTE_US, counted, hours};
+use super::{counted, hours};
 use platform_spec::duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
