@@ -31,6 +31,7 @@ use agent_host::info::has_unified_control_groups;
 use host::Host;
 use nvml::{NoDevices, NvmlThread};
 use ownership::{Once, ProcFolder, Processes, Users, owner};
+use platform_transport::Backoff;
 use sample::Observed;
 use simulated::readings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,16 +154,16 @@ pub fn open(
 pub fn await_devices(telemetry: &Arc<dyn Telemetry>, found: fn()) {
     let telemetry = Arc::downgrade(telemetry);
     thread::spawn(move || {
-        let mut pause = FIRST_LOOK_FOR_MORE;
-        loop {
-            thread::sleep(pause);
+        let backoff = Backoff::new(FIRST_LOOK_FOR_MORE, LONGEST_WITHOUT_LOOK);
+        for retries in 0.. {
+            thread::sleep(backoff.delay(retries));
             let offers_more = telemetry.upgrade().and_then(|now| now.offers_more());
             match offers_more {
                 Some(true) => {
                     tracing::info!("the driver offers devices that were not there before");
                     return found();
                 }
-                Some(false) => pause = (pause * 2).min(LONGEST_WITHOUT_LOOK),
+                Some(false) => {}
                 None => return,
             }
         }

@@ -13,10 +13,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use coordinator_driver::{Caller, DriverHandle};
 use coordinator_replica::Role;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use platform_proto::http::{ON_BEHALF_OF, PASSED_ON};
-use platform_transport::{Connector, Party, Subject};
+use platform_transport::{Connector, HttpClient, Party, Subject};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -36,41 +34,27 @@ const AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// The way to the other coordinators.
 pub struct PassingOn {
     driver: DriverHandle,
-    connector: Connector,
-    client: Client<Connector, Body>,
+    client: HttpClient<Body>,
 }
 
 impl PassingOn {
     /// By connections on which this coordinator proves itself.
     pub fn new(driver: DriverHandle, connector: Connector) -> Self {
         let connector = connector.within(CONNECTED_WITHIN);
-        let client = connected_by(&connector);
-        Self {
-            driver,
-            connector,
-            client,
-        }
+        // A leader whose machine is gone says nothing, and agents' sessions lead through here.
+        let client = HttpClient::with_keep_alive(connector, KEEP_ALIVE);
+        Self { driver, client }
     }
 
     /// An agent's session lasts, and so does a visit, whose reader may be slow; a connection carries two hundred
     /// streams at most: each gets one of its own. Everything else shares one.
-    fn client_for(&self, request: &Request) -> Client<Connector, Body> {
+    fn client_for(&self, request: &Request) -> HttpClient<Body> {
         if is_session(request) || is_visit(request) {
-            connected_by(&self.connector)
+            self.client.with_new_pool()
         } else {
             self.client.clone()
         }
     }
-}
-
-/// A leader whose machine is gone says nothing, and agents' sessions lead through here.
-fn connected_by(connector: &Connector) -> Client<Connector, Body> {
-    Client::builder(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .http2_keep_alive_timeout(KEEP_ALIVE)
-        .http2_keep_alive_while_idle(true)
-        .build(connector.clone())
 }
 
 /// Whether an agent opens its session.

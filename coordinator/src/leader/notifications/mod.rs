@@ -10,6 +10,7 @@ use coordinator_core::state::State;
 use coordinator_services::channels::{self, Receiver};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use platform_transport::Backoff;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ const SECOND_US: u64 = 1_000_000;
 const QUIET_US: u64 = 3 * SECOND_US;
 /// Longest time that a notice waits for the end of its burst.
 const LONGEST_BURST_US: u64 = 60 * SECOND_US;
-/// The pause after a failed try doubles from one second up to this.
-const LONGEST_PAUSE_US: u64 = 300 * SECOND_US;
+/// The pause after a failed try of a channel.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// An error may quote a mail server, and is stored in the log.
 const LONGEST_ERROR_BYTES: usize = 500;
 
@@ -33,8 +34,8 @@ struct Pace {
     /// The revision of the channel that was tried last.
     revision: u64,
     is_busy: bool,
-    /// 0 unless the last try has failed.
-    pause_us: u64,
+    /// Consecutive failed tries.
+    failures: u32,
     ended_us: u64,
 }
 
@@ -48,7 +49,8 @@ impl Pacing {
             let known = known.filter(|pace| pace.is_busy || pace.revision == channel.revision);
             let mut pace = known.unwrap_or_default();
             // Distances and not deadlines, so that a clock that is set back stops no channel.
-            let is_paused = now_us.abs_diff(pace.ended_us) < pace.pause_us;
+            let elapsed = Duration::from_micros(now_us.abs_diff(pace.ended_us));
+            let is_paused = pace.failures > 0 && elapsed < BACKOFF.delay(pace.failures - 1);
             if !pace.is_busy && !is_paused && has_message(channel, now_us) {
                 (pace.is_busy, pace.revision) = (true, channel.revision);
                 due.push(channel.id);
@@ -61,10 +63,7 @@ impl Pacing {
     fn end(&mut self, channel: u64, is_delivered: bool, now_us: u64) {
         if let Some(pace) = self.0.get_mut(&channel) {
             (pace.is_busy, pace.ended_us) = (false, now_us);
-            pace.pause_us = match is_delivered {
-                true => 0,
-                false => (2 * pace.pause_us).clamp(SECOND_US, LONGEST_PAUSE_US),
-            };
+            pace.failures = if is_delivered { 0 } else { pace.failures + 1 };
         }
     }
 }

@@ -31,7 +31,8 @@ const LAYERS: &str = "
     agent/telemetry:        agent/host transport
     agent/runtime:          agent/telemetry
     agent/docker:           agent/runtime
-    agent:                  agent/docker
+    agent/journal:          agent/host
+    agent:                  agent/docker agent/journal
 
     cli/output:             agent/host proto
     cli/client:             cli/output coordinator/finance transport
