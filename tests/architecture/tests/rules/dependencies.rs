@@ -35,10 +35,10 @@ const LAYERS: &str = "
     agent:                  agent/docker agent/journal
 
     cli/output:             agent/host proto
-    cli/client:             cli/output coordinator/finance transport
+    cli/client:             cli/output transport
     cli/project:            cli/output
     cli/views:              cli/project coordinator/reports
-    cli/commands:           cli/client cli/views agent/runtime coordinator
+    cli/commands:           cli/client cli/views agent/runtime
     cli/daemon:             cli/client agent coordinator gateway
     cli:                    cli/commands cli/daemon cli/version coordinator/simulation
 ";
