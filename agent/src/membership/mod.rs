@@ -7,7 +7,6 @@ pub(crate) mod agent_key;
 
 use agent_host::clock;
 use agent_host::crash_points::around;
-use agent_key::{keep, read_or_draw};
 use platform_proto::http::{RenewalAnswer, RenewalRequest};
 use platform_transport::{
     Backoff, CallError, Connector, Identity, JoinToken, LIFETIME, Party, Request, SERVER_NAME,
@@ -94,11 +93,11 @@ pub async fn join(folder: &Path, address: &str, token: &JoinToken) -> Result<(),
         path: folder.to_owned(),
         error,
     };
-    let own_key = read_or_draw(folder).map_err(storage)?;
+    let own_key = agent_key::read_or_draw(folder).map_err(storage)?;
     let joined = platform_transport::join(address, token, None, Some(&own_key), FEATURE_LEVEL);
     let (key, answer) = joined.await?;
     // Whoever is not let in leaves nothing behind.
-    keep(folder, &own_key).map_err(storage)?;
+    agent_key::keep(folder, &own_key).map_err(storage)?;
     let card = Card {
         authority: answer.authority,
         certificate: answer.certificate,

@@ -20,7 +20,6 @@ use agent_runtime::exec::{Program, Visit};
 use agent_runtime::{NodeContext, Places, Progress, Runtime, command, mps};
 use cgroup::ControlGroups;
 pub use environments::{Environment, Environments, Held};
-use exec::beside;
 use futures::future::BoxFuture;
 use launcher_client::{Command, Connection, ProcessSettings};
 use std::collections::BTreeMap;
@@ -312,7 +311,7 @@ impl Runtime for ProcessRuntime {
                 Confinement::beside(first.process, files.as_ref().zip(first.confined_by));
             let confinement = confinement
                 .map_err(|error| format!("it cannot be kept to what the run may open: {error}"))?;
-            beside(first.process, &folder, &groups, confinement, &program)
+            exec::beside(first.process, &folder, &groups, confinement, &program)
         })
     }
 

@@ -33,7 +33,7 @@ use agent_runtime::attempt::{Attempt, LaunchFailure, logs, records, secrets};
 use agent_runtime::exec::end_all;
 use agent_runtime::{Runtime, RuntimeEvent};
 use event::Event;
-use exec::{Destination, Visitors, serve};
+use exec::{Destination, Visitors};
 use lease::{STANDING, Standing};
 use platform_proto::agent as wire;
 use prepare::Preparing;
@@ -390,7 +390,7 @@ impl Supervisor {
             SessionEvent::Visited { request, client } => {
                 let to = self.destination(&request);
                 let visitors = self.visitors.clone();
-                tokio::spawn(serve(*client, request, to, visitors));
+                tokio::spawn(exec::serve(*client, request, to, visitors));
             }
             SessionEvent::Closed => {
                 self.outbound = None;

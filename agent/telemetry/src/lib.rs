@@ -15,15 +15,16 @@ mod quantities;
 mod sample;
 mod simulated;
 mod topology;
+mod unusable;
 pub mod window;
 
 pub use cuda_indices::CudaIndices;
 pub use host::HostSample;
 pub use model_names::shorten as shorten_model;
-pub use nvml::Unusable;
 pub use quantities::Quantity;
 pub use sample::{DeviceCondition, DeviceSample, ForeignProcess, Sample};
 pub use simulated::{SimulatedDevices, SimulatedDevicesError};
+pub use unusable::Unusable;
 
 use agent_core::{Device, HeldMemory, Key, MemoryCap};
 use agent_host::cgroups::{DEVICE_MEMORY, TREE, hand_on};

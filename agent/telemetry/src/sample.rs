@@ -1,8 +1,8 @@
 //! Readings of a node, its GPUs and the processes on them.
 
 use super::host::HostSample;
-use super::nvml::Unusable;
 use super::quantities::Quantity;
+use crate::Unusable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 

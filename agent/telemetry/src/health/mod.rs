@@ -4,7 +4,8 @@
 
 mod remedies;
 
-use super::{DeviceCondition, DeviceSample, ForeignProcess, Quantity, Sample, Unusable};
+use super::{DeviceCondition, DeviceSample, ForeignProcess, Quantity, Sample};
+use crate::Unusable;
 use agent_core::{Key, Now};
 use remedies::{ERRORS, LOOK_UP, REPLACE, RESTART, Remedy, reset};
 use serde::{Deserialize, Serialize};

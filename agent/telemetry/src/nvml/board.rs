@@ -2,7 +2,8 @@
 
 use super::super::quantities::Quantity;
 use super::super::{DeviceCondition, DeviceSample};
-use super::{Unusable, raw};
+use super::raw;
+use crate::Unusable;
 use crate::model_names::shorten;
 use crate::sample::Observed;
 use agent_core::{Device, Wiring};

@@ -3,7 +3,8 @@
 use super::super::quantities::Quantity;
 use super::super::{DeviceCondition, DeviceSample};
 use super::board::{Board, Found, Line, Opening, Reading};
-use super::{Unusable, raw};
+use super::raw;
+use crate::Unusable;
 use crate::sample::Observed;
 use crate::topology::{Nearness, wiring};
 use agent_core::{Device, MemoryCap, Wiring};

@@ -9,11 +9,9 @@ mod driver;
 mod raw;
 #[cfg(test)]
 mod tests;
-mod unusable;
-
-pub use unusable::Unusable;
 
 use super::{DeviceCondition, DeviceSample};
+use crate::Unusable;
 use crate::sample::Observed;
 use agent_core::{Device, MemoryCap};
 use agent_host::boot_state;

@@ -24,7 +24,7 @@ impl Unusable {
     }
 
     /// The board with this number, which answered so when it was opened.
-    pub(super) fn of(number: u32, error: &NvmlError) -> Self {
+    pub(crate) fn of(number: u32, error: &NvmlError) -> Self {
         match error {
             NvmlError::GpuLost => {
                 Self::new(format!("GPU {number} has fallen off the bus"), RESTART)
@@ -58,7 +58,7 @@ impl Unusable {
     }
 
     /// One in MIG mode without an instance.
-    pub(super) fn uncut(number: u32) -> Self {
+    pub(crate) fn uncut(number: u32) -> Self {
         Self::new(
             format!("GPU {number} is in MIG mode, and cut into no instance"),
             format!(
