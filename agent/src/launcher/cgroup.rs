@@ -3,7 +3,7 @@
 //! (<https://systemd.io/CGROUP_DELEGATION/>).
 
 use agent_host::cgroups::{delegated, move_below};
-use agent_host::disk::replace;
+use agent_host::disk::{ignore_missing, replace};
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write as _};
@@ -36,10 +36,7 @@ fn write_down(beside: &Path, group: Option<&Path>) -> io::Result<()> {
     let folder = beside.parent().unwrap_or(Path::new("."));
     match group {
         Some(group) => replace(folder, GROUP, group.as_os_str().as_bytes()),
-        None => match fs::remove_file(folder.join(GROUP)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        },
+        None => ignore_missing(fs::remove_file(folder.join(GROUP))),
     }
 }
 

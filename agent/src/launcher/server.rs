@@ -8,8 +8,9 @@ use super::spawn::{self, Spawned, stop_signal};
 use super::watchdog::{self, Due, Watchdog};
 use super::{cgroup, peer_auth};
 use crate::sandbox::Means;
-use agent_host::signals;
+use agent_host::disk::ignore_missing;
 use agent_host::unix_socket::short_path;
+use agent_host::{clock, signals};
 use agent_runtime::attempt::exit::{ExitRecord, read_exit, write_exit};
 use agent_runtime::attempt::records;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -20,7 +21,6 @@ use rustix::process::{
     Pid, PidfdFlags, Resource, Rlimit, Signal, WaitId, WaitIdOptions, getpid, getrlimit,
     kill_process_group, pidfd_open, setrlimit, waitid,
 };
-use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -29,7 +29,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// With no child and no agent for this long, nothing needs a launcher.
 const LINGER: Duration = Duration::from_secs(60);
@@ -143,20 +143,6 @@ struct Launcher {
     agents_lock: PathBuf,
 }
 
-fn boottime_us() -> u64 {
-    let now = clock_gettime(ClockId::Boottime);
-    u64::try_from(now.tv_sec).unwrap_or(0) * 1_000_000
-        + u64::try_from(now.tv_nsec).unwrap_or(0) / 1_000
-}
-
-fn wall_us() -> u64 {
-    SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .map_or(0, |since| {
-            u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-        })
-}
-
 impl Launcher {
     /// `None` where another one serves. A service would only be started again, and waits until that one has ended.
     fn open(socket: &Path, alive: Option<fn()>) -> io::Result<Option<Self>> {
@@ -174,10 +160,7 @@ impl Launcher {
         }
         // First: whoever reaches the launcher tells it of the lease at once, and then has it start things.
         let watchdog = Watchdog::open(socket)?;
-        match fs::remove_file(&short) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        ignore_missing(fs::remove_file(&short))?;
         // Before the agent can reach it.
         fs::write(short.with_file_name(KNOWS), FILE_RULES)?;
         cgroup::take(&short, alive.is_some())?;
@@ -437,7 +420,7 @@ impl Launcher {
 
     /// Does what the lease's end asks for and the agent has not done.
     fn fence(&mut self) -> io::Result<()> {
-        let signal = match self.watchdog.due(boottime_us())? {
+        let signal = match self.watchdog.due(clock::now().boottime_us)? {
             // An agent that is there asks them itself.
             Some(Due::Stop) if !self.connections.is_empty() => return Ok(()),
             Some(Due::Stop) => Signal::TERM,
@@ -482,7 +465,10 @@ impl Launcher {
             events.push(Event::Started(child.running.clone()));
             return;
         }
-        if self.watchdog.refuses(&request.folder, boottime_us()) {
+        if self
+            .watchdog
+            .refuses(&request.folder, clock::now().boottime_us)
+        {
             watchdog::mark(&request.folder);
             let exit = ExitRecord {
                 lost: Some("it was to start when the node had lost its lease".to_owned()),
@@ -519,8 +505,8 @@ impl Launcher {
                 let running = Running {
                     name: request.name.clone(),
                     process,
-                    started_boottime_us: boottime_us(),
-                    at_us: wall_us(),
+                    started_boottime_us: clock::now().boottime_us,
+                    at_us: clock::now().wall_us,
                     confined_by: request.files.is_some().then_some(self.means),
                 };
                 if let Some(started) = started {
@@ -679,8 +665,8 @@ fn ended_now() -> ExitRecord {
         failed: None,
         node_fault: false,
         lost: None,
-        at_us: wall_us(),
-        boottime_us: Some(boottime_us()),
+        at_us: clock::now().wall_us,
+        boottime_us: Some(clock::now().boottime_us),
     }
 }
 

@@ -11,7 +11,7 @@
 
 use super::docker_events;
 use agent_core::Lease;
-use agent_host::disk::replace;
+use agent_host::disk::{ignore_missing, replace};
 use agent_host::processes;
 use agent_host::unix_socket::short_path;
 use agent_runtime::attempt::container::Record;
@@ -106,10 +106,7 @@ impl Watchdog {
     /// Listens beside the launcher's own socket.
     pub(super) fn open(launcher_socket: &Path) -> io::Result<Self> {
         let (_folder, path) = short_path(&launcher_socket.with_file_name(SOCKET))?;
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        ignore_missing(fs::remove_file(&path))?;
         let socket = UnixDatagram::bind(&path)?;
         socket.set_nonblocking(true)?;
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;

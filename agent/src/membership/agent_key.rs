@@ -4,10 +4,10 @@
 //! when the agent is restarted or upgraded, when its machine reboots, and when the node joins again.
 
 use agent_host::crash_points::around;
+use agent_host::disk::replace_private;
 use sha2::{Digest as _, Sha256};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 const FILE: &str = "agent.key";
@@ -60,19 +60,8 @@ pub(crate) fn keep(folder: &Path, key: &str) -> io::Result<()> {
         return Ok(());
     }
     let _place = around("persist", FILE);
-    fs::create_dir_all(folder)?;
-    let beside = folder.join("agent.key.new");
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&beside)?;
-    file.write_all(key.as_bytes())?;
     // On the disk before any coordinator hears of it: a power cut must not take it back.
-    file.sync_all()?;
-    fs::rename(&beside, folder.join(FILE))?;
-    File::open(folder)?.sync_all()
+    replace_private(folder, FILE, key.as_bytes())
 }
 
 #[cfg(test)]

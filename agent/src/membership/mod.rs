@@ -7,6 +7,7 @@ pub(crate) mod agent_key;
 
 use agent_host::clock;
 use agent_host::crash_points::around;
+use agent_host::disk::replace_private;
 use platform_proto::http::{RenewalAnswer, RenewalRequest};
 use platform_transport::{
     Backoff, CallError, Connector, Identity, JoinToken, LIFETIME, Party, Request, SERVER_NAME,
@@ -14,9 +15,8 @@ use platform_transport::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -143,23 +143,9 @@ pub fn load(folder: &Path) -> Result<Option<Arc<Membership>>, JoinError> {
 fn save(folder: &Path, card: &Card) -> Result<(), JoinError> {
     let _place = around("persist", "membership");
     let folder = folder.join("member");
-    let (path, beside) = (folder.join(FILE), folder.join("member.new"));
-    let write = || -> io::Result<()> {
-        std::fs::create_dir_all(&folder)?;
-        let mut file = std::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&beside)?;
-        file.write_all(&serde_json::to_vec_pretty(card)?)?;
-        file.sync_all()?;
-        std::fs::rename(&beside, &path)
-    };
-    write().map_err(|error| JoinError::Storage {
-        path: path.clone(),
-        error,
-    })
+    let path = folder.join(FILE);
+    let write = || replace_private(&folder, FILE, &serde_json::to_vec_pretty(card)?);
+    write().map_err(|error| JoinError::Storage { path, error })
 }
 
 impl Membership {
@@ -170,12 +156,14 @@ impl Membership {
             .clone()
     }
 
+    fn certificate_age(&self) -> Duration {
+        let now_us = clock::now().wall_us;
+        Duration::from_micros(now_us.saturating_sub(self.card().certified_us))
+    }
+
     /// Whether its certificate has ended, as after a day without power: the node has to join again.
     pub fn is_over(&self) -> bool {
-        let age_us = clock::now()
-            .wall_us
-            .saturating_sub(self.card().certified_us);
-        Duration::from_micros(age_us) >= LIFETIME
+        self.certificate_age() >= LIFETIME
     }
 
     /// The name by which it has joined: no coordinator listens to the node under another.
@@ -289,10 +277,7 @@ impl Membership {
                 () = shutdown.cancelled() => return,
                 _ = looks.tick() => {}
             }
-            let age_us = clock::now()
-                .wall_us
-                .saturating_sub(self.card().certified_us);
-            if Duration::from_micros(age_us) < LIFETIME / 2 {
+            if self.certificate_age() < LIFETIME / 2 {
                 continue;
             }
             if let Err(error) = self.renew().await {

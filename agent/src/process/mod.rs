@@ -282,10 +282,7 @@ impl Runtime for ProcessRuntime {
             Err(failure) => {
                 let _ = self.context.events.send(agent_runtime::RuntimeEvent {
                     key: attempt.key(),
-                    observation: Observation::LaunchFailed {
-                        message: failure.message,
-                        node_fault: failure.node_fault,
-                    },
+                    observation: Observation::from(failure),
                 });
             }
         }

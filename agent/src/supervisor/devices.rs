@@ -148,7 +148,7 @@ impl Supervisor {
         }
         self.settle_lingering(actions);
         self.settle_doubts(actions);
-        if let Some(board) = &self.devices.board {
+        if let Some(board) = &self.parts.board {
             board.put(Told {
                 node: self.parts.config.node.clone(),
                 devices: self.parts.telemetry.devices(),

@@ -26,7 +26,7 @@ use crate::outputs::HeldOutputs;
 use crate::relay::{RelayCommand, RelayEvent};
 use crate::serving::{Answers, Replica};
 use crate::session::{SessionEvent, convert};
-use agent_core::{Action, Core, Key, Observation, StopCause};
+use agent_core::{Action, Assignment, Core, Key, Observation, StopCause};
 use agent_host::clock;
 use agent_host::disk::replace;
 use agent_runtime::attempt::{Attempt, LaunchFailure, logs, records, secrets};
@@ -305,13 +305,7 @@ impl Supervisor {
             Event::Session(event) => self.take_session(event, actions),
             Event::Prepared { key, outcome } => {
                 self.preparing.remove(&key);
-                let observation = match outcome {
-                    Ok(()) => Observation::Prepared,
-                    Err(failure) => Observation::LaunchFailed {
-                        message: failure.message,
-                        node_fault: failure.node_fault,
-                    },
-                };
+                let observation = outcome.map_or_else(Into::into, |()| Observation::Prepared);
                 self.observe(key, observation, actions);
             }
             Event::Relay(RelayEvent::Drained(key)) => {
@@ -409,6 +403,10 @@ impl Supervisor {
             .find(|runtime| runtime.name() == name)
     }
 
+    fn runtime_of(&self, assignment: &Assignment) -> Option<&Arc<dyn Runtime>> {
+        self.runtime(!assignment.workload.image.is_empty())
+    }
+
     /// The lease and the newest coordinator met, for the next agent on this disk.
     fn remember_standing(&mut self) {
         self.standing.session_epoch = self.core.session_epoch();
@@ -459,9 +457,7 @@ impl Supervisor {
                 Action::Ended(key) => self.ended(key),
                 Action::Retire(key) => {
                     if let Some(attempt) = self.attempts.remove(&key) {
-                        if let Some(runtime) =
-                            self.runtime(!attempt.assignment.workload.image.is_empty())
-                        {
+                        if let Some(runtime) = self.runtime_of(&attempt.assignment) {
                             runtime.forget(key);
                         }
                         self.tell_relay(RelayCommand::Retired(key));
@@ -482,13 +478,12 @@ impl Supervisor {
 
     fn begin(&mut self, key: Key) -> Option<(Arc<Attempt>, Arc<dyn Runtime>)> {
         let assignment = self.core.assignment(key)?.clone();
-        let container = !assignment.workload.image.is_empty();
         let attempt = Arc::new(Attempt {
             folder: self.attempts_folder().join(key.to_string()),
             assignment,
         });
         self.attempts.insert(key, Arc::clone(&attempt));
-        match self.runtime(container) {
+        match self.runtime_of(&attempt.assignment) {
             Some(runtime) => Some((attempt, Arc::clone(runtime))),
             None => {
                 let failure = LaunchFailure::node("this node has no container engine that answers");
@@ -505,7 +500,7 @@ impl Supervisor {
         let Some(attempt) = self.attempts.get(&key) else {
             return;
         };
-        if let Some(runtime) = self.runtime(!attempt.assignment.workload.image.is_empty()) {
+        if let Some(runtime) = self.runtime_of(&attempt.assignment) {
             tracing::debug!(run = %key, "start");
             runtime.start(Arc::clone(attempt));
         }
@@ -524,7 +519,7 @@ impl Supervisor {
             tracing::warn!(run = %key, %error, "cannot record why it is stopped");
         }
         tracing::info!(run = %key, ?signal, ?cause, "stop");
-        if let Some(runtime) = self.runtime(!attempt.assignment.workload.image.is_empty()) {
+        if let Some(runtime) = self.runtime_of(&attempt.assignment) {
             runtime.signal(key, signal);
         }
     }
@@ -541,7 +536,7 @@ impl Supervisor {
             Err(error) => tracing::warn!(run = %key, %error, "cannot record that it is warned"),
         }
         tracing::info!(run = %key, signal = signal.as_str(), "its time limit is near");
-        if let Some(runtime) = self.runtime(!attempt.assignment.workload.image.is_empty()) {
+        if let Some(runtime) = self.runtime_of(&attempt.assignment) {
             runtime.signal(key, agent_core::Signal::Warn(signal));
         }
     }
@@ -584,7 +579,7 @@ impl Supervisor {
         let Some(attempt) = attempt.filter(|_| !processes.is_empty()) else {
             return Err("the run does not run here any more".to_owned());
         };
-        let runtime = self.runtime(!attempt.assignment.workload.image.is_empty());
+        let runtime = self.runtime_of(&attempt.assignment);
         Ok(Destination {
             runtime: Arc::clone(runtime.ok_or("this node cannot reach it")?),
             attempt,

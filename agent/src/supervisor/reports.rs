@@ -121,7 +121,7 @@ impl Supervisor {
         }
         let enforcement = match (report.state, self.core.assignment(report.key)) {
             (State::Running, Some(assignment)) => {
-                let runtime = self.runtime(!assignment.workload.image.is_empty());
+                let runtime = self.runtime_of(assignment);
                 let own = runtime.map(|runtime| runtime.enforcement(assignment));
                 let parts = [self.cap_enforcement(assignment), own];
                 parts.into_iter().flatten().collect::<Vec<_>>().join("; ")

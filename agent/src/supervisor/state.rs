@@ -110,8 +110,6 @@ pub(crate) fn runtime_name(attempt: &Attempt) -> &'static str {
 /// What is known of the node's devices beside what they are.
 #[derive(Debug, Default)]
 pub(super) struct Devices {
-    /// For Prometheus; absent: nobody asks.
-    pub(super) board: Option<Board>,
     pub(super) window: Window,
     pub(super) system_metrics: SystemMetrics,
     /// Who has begun since the window was last told.
@@ -165,7 +163,6 @@ pub(crate) struct Doubted {
 impl Devices {
     pub(super) fn of(parts: &Parts) -> Self {
         Self {
-            board: parts.board.clone(),
             is_alone: parts.config.coordinator_within.is_some(),
             back_off: BackOff::of_before(&parts.config.data_folder),
             // A restart of the node began its clock anew, and mended what it could.

@@ -20,7 +20,6 @@ pub mod window;
 
 pub use cuda_indices::CudaIndices;
 pub use host::HostSample;
-pub use model_names::shorten as shorten_model;
 pub use quantities::Quantity;
 pub use sample::{DeviceCondition, DeviceSample, ForeignProcess, Sample};
 pub use simulated::{SimulatedDevices, SimulatedDevicesError};

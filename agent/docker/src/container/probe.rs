@@ -2,7 +2,7 @@
 
 use super::spec::{self, Limits};
 use crate::daemon::client::{Disposable, Engine};
-use crate::daemon::errors::{away, status, words};
+use crate::daemon::errors::rejected;
 use crate::daemon::failures;
 use crate::labels::Place;
 use agent_core::Exit;
@@ -32,10 +32,7 @@ pub(crate) async fn run(engine: &Engine, place: &Place) -> Result<(), LaunchFail
         }),
         ..ContainerCreateBody::default()
     };
-    let refused = |error| match status(&error) {
-        Some(_) => failures::start(&words(error)),
-        None => away(error),
-    };
+    let refused = |error| rejected(error, failures::start);
     let created = engine.client().create_container(None, body).await;
     let container = Disposable::new(engine, created.map_err(refused)?.id);
     engine.start(container.id()).await?;

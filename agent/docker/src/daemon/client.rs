@@ -4,7 +4,7 @@
 //! are no failures.
 
 use super::capabilities::{self, Ability};
-use super::errors::{ENGINE, RETRY, TRIES, away, is_absent, status, words};
+use super::errors::{ENGINE, RETRY, TRIES, away, is_absent, rejected, status, words};
 use super::failures;
 use crate::labels::{LABEL_AGENT, LABEL_LOG_BASE, Place};
 use agent_core::{Exit, Signal};
@@ -256,8 +256,7 @@ impl Engine {
         match self.client.create_container(Some(options), body).await {
             Ok(_) => {}
             Err(error) if status(&error) == Some(409) => {}
-            Err(error) if status(&error).is_some() => return Err(failures::start(&words(error))),
-            Err(error) => return Err(away(error)),
+            Err(error) => return Err(rejected(error, failures::start)),
         }
         self.find(name).await?.ok_or_else(|| {
             LaunchFailure::node(format!(
@@ -269,11 +268,8 @@ impl Engine {
     /// Starts a container; one that lives already stays as it is.
     pub(crate) async fn start(&self, id: &str) -> Result<(), LaunchFailure> {
         let _place = around(ENGINE, "start");
-        match self.client.start_container(id, None).await {
-            Ok(()) => Ok(()),
-            Err(error) if status(&error).is_some() => Err(failures::start(&words(error))),
-            Err(error) => Err(away(error)),
-        }
+        let started = self.client.start_container(id, None).await;
+        started.map_err(|error| rejected(error, failures::start))
     }
 
     /// Looks for a container by name or id.

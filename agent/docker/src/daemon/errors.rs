@@ -38,3 +38,11 @@ pub(crate) fn away(error: Error) -> LaunchFailure {
         words(error)
     ))
 }
+
+/// Has `explain` interpret an error response of the daemon. Any other error means that the daemon is unreachable.
+pub(crate) fn rejected(error: Error, explain: impl FnOnce(&str) -> LaunchFailure) -> LaunchFailure {
+    match status(&error) {
+        Some(_) => explain(&words(error)),
+        None => away(error),
+    }
+}

@@ -4,6 +4,7 @@ use super::client::Engine;
 use super::errors::{ENGINE, away, is_absent, status, words};
 use super::{credentials, failures};
 use crate::labels::LABEL_BILL;
+use agent_host::clock;
 use agent_host::crash_points::around;
 use agent_runtime::attempt::LaunchFailure;
 use bollard::body_full;
@@ -16,7 +17,7 @@ use futures::{Stream, StreamExt, stream};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::ready;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// One that was wanted since is likely to be wanted again.
 const KEPT_AT_LEAST: Duration = Duration::from_secs(24 * 3600);
@@ -192,7 +193,7 @@ impl Engine {
     pub(crate) fn image_changes(&self) -> impl Stream<Item = ()> {
         let filters = HashMap::from([("type", vec!["image"])]);
         // The question goes out when somebody first waits, and what came before that is not to be missed.
-        let since = unix_time().as_secs().to_string();
+        let since = (clock::now().wall_us / 1_000_000).to_string();
         let options = EventsOptionsBuilder::default();
         let options = options.filters(&filters).since(&since).build();
         let _place = around(ENGINE, "tell when images change");
@@ -215,7 +216,7 @@ impl Engine {
             .list_images(Some(options))
             .await
             .map_err(away)?;
-        let now = unix_time();
+        let now = Duration::from_micros(clock::now().wall_us);
         let known = images.into_iter().filter_map(|image| {
             let created = Duration::from_secs(u64::try_from(image.created).ok()?);
             let name = image.repo_tags.into_iter().next()?;
@@ -249,11 +250,6 @@ impl Engine {
             Err(error) => Err(away(error)),
         }
     }
-}
-
-fn unix_time() -> Duration {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.unwrap_or_default()
 }
 
 /// Whether the engine itself says what went wrong, in the stream of a build.

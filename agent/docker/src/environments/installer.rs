@@ -5,7 +5,7 @@
 use super::sources::{NOBODY, Sources};
 use crate::container::spec::{self, Limits};
 use crate::daemon::client::{Disposable, Engine, Life};
-use crate::daemon::errors::{ENGINE, away, status, words};
+use crate::daemon::errors::{ENGINE, away, rejected};
 use crate::daemon::failures;
 use crate::daemon::images::Image;
 use crate::network::isolation;
@@ -13,7 +13,6 @@ use agent_core::Exit;
 use agent_host::crash_points::around;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
 use bollard::body_full;
-use bollard::errors::Error;
 use bollard::models::{ContainerConfig, ContainerCreateBody, HostConfig};
 use bollard::query_parameters::{
     CommitContainerOptionsBuilder, LogsOptionsBuilder, UploadToContainerOptionsBuilder,
@@ -94,10 +93,7 @@ impl Engine {
             attempt, limits, ..
         } = installation;
         let image = attempt.assignment.workload.image.as_str();
-        let refused = |error: Error| match status(&error) {
-            Some(_) => failures::installer(image, &words(error)),
-            None => away(error),
-        };
+        let refused = |error| rejected(error, |message| failures::installer(image, message));
         let network = spec::network_alone(&attempt.assignment, &self.ability());
         let body = installation.container(network, self);
         let _place = around(ENGINE, "install packages");
@@ -147,11 +143,8 @@ impl Engine {
         let keeping = self.client().clone().with_timeout(KEEP_WITHIN);
         let options = CommitContainerOptionsBuilder::default().container(id);
         let kept = keeping.commit_container(options.build(), ContainerConfig::default());
-        match kept.await {
-            Ok(kept) => Ok(kept.id),
-            Err(error) if status(&error).is_some() => Err(failures::build(image, &words(error))),
-            Err(error) => Err(away(error)),
-        }
+        let failed = |error| rejected(error, |message| failures::build(image, message));
+        Ok(kept.await.map_err(failed)?.id)
     }
 
     /// Adds all that a container writes to a log, and answers the end of it.

@@ -94,10 +94,7 @@ impl Shared {
                 if let Err(error) = self.engine.remove(&self.place.name(key)).await {
                     tracing::warn!(member = %key, %error, "cannot remove a container that did not start");
                 }
-                let seen = Observation::LaunchFailed {
-                    message: failure.message,
-                    node_fault: failure.node_fault,
-                };
+                let seen = Observation::from(failure);
                 self.known()
                     .insert(key, Known::Ended { seen: seen.clone() });
                 self.tell(key, seen);

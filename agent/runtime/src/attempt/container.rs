@@ -3,7 +3,7 @@
 
 use super::{LaunchFailure, storage_failure};
 use agent_core::{Key, Now, Observation};
-use agent_host::clock;
+use agent_host::{clock, disk};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::path::Path;
@@ -87,14 +87,8 @@ impl Record {
 
     /// Writes the record to an attempt's folder.
     pub fn write(&self, folder: &Path) -> Result<(), LaunchFailure> {
-        let _place = agent_host::crash_points::around("persist", FILE);
-        let path = folder.join(FILE);
-        let temporary = folder.join("container.json.part");
-        serde_json::to_vec(self)
-            .map_err(io::Error::from)
-            .and_then(|text| fs::write(&temporary, text))
-            .and_then(|()| fs::rename(&temporary, &path))
-            .map_err(|error| storage_failure(&path, &error))
+        let write = || disk::replace(folder, FILE, &serde_json::to_vec(self)?);
+        write().map_err(|error| storage_failure(&folder.join(FILE), &error))
     }
 
     /// Removes the record from an attempt's folder.

@@ -1,5 +1,6 @@
 //! Why an attempt does not start, and whose fault that is.
 
+use agent_core::Observation;
 use std::io;
 use std::path::Path;
 
@@ -36,6 +37,15 @@ impl LaunchFailure {
         Self {
             message: format!("{what}: {}", self.message),
             ..self
+        }
+    }
+}
+
+impl From<LaunchFailure> for Observation {
+    fn from(failure: LaunchFailure) -> Self {
+        Self::LaunchFailed {
+            message: failure.message,
+            node_fault: failure.node_fault,
         }
     }
 }

@@ -5,6 +5,7 @@
 //! by it it is removed with the attempt.
 
 use agent_host::beneath;
+use agent_host::disk::ignore_missing;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
@@ -24,10 +25,7 @@ pub fn make(attempt: &Path) -> io::Result<()> {
     if folder.is_dir() {
         return Ok(());
     }
-    match fs::remove_file(&folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_missing(fs::remove_file(&folder))?;
     let mut private = DirBuilder::new();
     private.mode(0o700);
     if is_short(&folder.join(SOCKET)) {

@@ -4,13 +4,14 @@
 //! before has left is read once before it is given to anybody: a disk may have changed it, and a run would take other
 //! code or weights for its own.
 
-use crate::attempt::LaunchFailure;
+use crate::attempt::{LaunchFailure, storage_failure};
+use agent_host::tree;
 use futures::future::BoxFuture;
 use platform_spec::is_sha256;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::fs;
-use std::io::{self, Read as _, Seek as _, Write};
+use std::io::{self, Seek as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::SystemTime;
@@ -50,8 +51,6 @@ impl Blob {
 }
 
 type Gate = Arc<tokio::sync::Mutex<()>>;
-
-const PART_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
 struct Inside {
@@ -177,8 +176,8 @@ impl BlobCache {
 
     async fn download(&self, sha256: &str) -> Result<(), LaunchFailure> {
         let temporary = self.folder.join(format!("{sha256}.part"));
-        let mut file = fs::File::create(&temporary)
-            .map_err(|error| crate::attempt::storage_failure(&temporary, &error))?;
+        let storage = |error: io::Error| storage_failure(&temporary, &error);
+        let mut file = fs::File::create(&temporary).map_err(storage)?;
         let mut hasher = Sha256::new();
         let outcome = {
             let mut sink = |chunk: &[u8]| {
@@ -193,16 +192,14 @@ impl BlobCache {
                 if found == sha256 {
                     let _place = agent_host::crash_points::around("persist", "a blob");
                     // Its name is taken as proof of its bytes from here on, also after a power loss.
-                    file.sync_all()
-                        .map_err(|error| crate::attempt::storage_failure(&temporary, &error))?;
-                    return fs::rename(&temporary, self.folder.join(sha256))
-                        .map_err(|error| crate::attempt::storage_failure(&temporary, &error));
+                    file.sync_all().map_err(storage)?;
+                    return fs::rename(&temporary, self.folder.join(sha256)).map_err(storage);
                 }
                 LaunchFailure::node(format!(
                     "the store answered with {found} when asked for {sha256}"
                 ))
             }
-            Ok(Err(error)) => crate::attempt::storage_failure(&temporary, &error),
+            Ok(Err(error)) => storage(error),
             Err(FetchError::Missing(hash)) => LaunchFailure::user(format!(
                 "{hash} is not in the store; submit it again to upload it"
             )),
@@ -244,18 +241,9 @@ impl BlobCache {
 
 /// Whether the bytes of a file have this SHA-256.
 pub async fn has_hash(mut file: fs::File, sha256: &str) -> io::Result<bool> {
-    let hash = tokio::task::spawn_blocking(move || {
-        file.rewind()?;
-        let mut hasher = Sha256::new();
-        let mut part = vec![0; PART_BYTES];
-        loop {
-            match file.read(&mut part)? {
-                0 => return Ok::<_, io::Error>(hex::encode(hasher.finalize())),
-                read => hasher.update(&part[..read]),
-            }
-        }
-    });
-    Ok(hash.await.map_err(io::Error::other)?? == sha256)
+    file.rewind()?;
+    let (hash, _) = tree::blocking(move || tree::copy_hashed(file, io::sink())).await?;
+    Ok(hash == sha256)
 }
 
 /// What tells what belongs to an agent with this folder from what belongs to another on the same machine.

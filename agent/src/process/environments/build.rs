@@ -5,6 +5,7 @@ use super::interpreters::Pythons;
 use super::{install_sandbox, overlay, pip, reuse};
 use crate::process::orphans;
 use agent_host::beneath;
+use agent_host::disk::ignore_missing;
 use agent_host::tree::blocking;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
 use agent_runtime::python::requirements::{self, CONSTRAINTS, Requirements};
@@ -330,12 +331,8 @@ async fn create(
     log: &Path,
 ) -> Result<(), LaunchFailure> {
     end_leftovers(environment).await?;
-    match fs::remove_dir_all(environment) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(storage_failure(environment, &error));
-        }
-        _ => {}
-    }
+    ignore_missing(fs::remove_dir_all(environment))
+        .map_err(|error| storage_failure(environment, &error))?;
     let mut create = Command::new(uv.unwrap_or(&python.program));
     match uv {
         Some(_) => create

@@ -6,7 +6,7 @@ use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
 use agent_runtime::python::requirements::Requirements;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::Command;
@@ -117,19 +117,15 @@ pub(crate) async fn run(
     mut command: Command,
     log: &Path,
 ) -> Result<Result<(), String>, LaunchFailure> {
+    let storage = |error: std::io::Error| storage_failure(log, &error);
     let mut output = OpenOptions::new()
         .create(true)
         .append(true)
         .read(true)
         .open(log)
-        .map_err(|error| storage_failure(log, &error))?;
-    let start = output
-        .seek(SeekFrom::End(0))
-        .map_err(|error| storage_failure(log, &error))?;
-    let clone = |file: &File| {
-        file.try_clone()
-            .map_err(|error| storage_failure(log, &error))
-    };
+        .map_err(storage)?;
+    let start = output.seek(SeekFrom::End(0)).map_err(storage)?;
+    let clone = |file: &File| file.try_clone().map_err(storage);
     let child = command
         .stdin(Stdio::null())
         .stdout(clone(&output)?)
@@ -162,7 +158,6 @@ fn tail(output: &mut File, start: u64) -> String {
     let from = start.max(end.saturating_sub(TAIL_BYTES));
     let _ = output.seek(SeekFrom::Start(from));
     let _ = output.take(TAIL_BYTES).read_to_end(&mut text);
-    let _ = output.flush();
     String::from_utf8_lossy(&text).trim().to_owned()
 }
 

@@ -4,6 +4,7 @@
 //! however large the shared packages are: a run starts within milliseconds.
 
 use super::installers::Python;
+use agent_host::disk::ignore_missing;
 use agent_runtime::python::packages::Installed;
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt as _};
@@ -61,10 +62,7 @@ impl Environment {
 
     /// Makes it in this folder, in place of what is there.
     pub(crate) fn make(folder: PathBuf, python: &Python, shared: Shared) -> io::Result<Self> {
-        match fs::remove_dir_all(&folder) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        ignore_missing(fs::remove_dir_all(&folder))?;
         let programs = folder.join("bin");
         let packages = folder.join(&python.packages);
         fs::create_dir_all(&programs)?;
