@@ -118,6 +118,7 @@ def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
         # There is no baseline for a module that was imported later, or for a step whose process does not run the script.
         is_unknown = module != "__main__" and (module not in modules or step.function.__module__ != "__main__")
         is_assigned = is_unknown and key in modified and not isinstance(value, (type, types.ModuleType))
+        is_assigned = is_assigned and (is_wanted or module != _ENVIRONMENT)
         identity, before = baseline.get(name, (0, ""))
         if is_assigned or is_wanted and _hash(value) != before:
             yield name, identity == id(value), _Import(value) if isinstance(value, types.ModuleType) else value
