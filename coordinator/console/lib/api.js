@@ -40,18 +40,18 @@ export function parse(text) {
 }
 
 /** @type {() => void} */
-let signedOut = () => {};
+let signedOutHandler = () => {};
 
-/** @param {() => void} then */
-export function whenSignedOut(then) {
-  signedOut = then;
+/** @param {() => void} handler */
+export function onSignedOut(handler) {
+  signedOutHandler = handler;
 }
 
 /**
  * @param {string} path
  * @param {Record<string, string | number | boolean | undefined>} [parameters]
  */
-export function address(path, parameters = {}) {
+export function apiUrl(path, parameters = {}) {
   const query = new URLSearchParams();
   for (const [key, value] of Object.entries(parameters)) {
     if (value !== undefined && value !== "") query.set(key, String(value));
@@ -61,7 +61,7 @@ export function address(path, parameters = {}) {
 }
 
 /** @param {string} url @param {RequestInit} [options] */
-export async function ask(url, options) {
+export async function fetchOk(url, options) {
   const request = { credentials: /** @type {const} */ ("same-origin"), ...options };
   /** @type {Response} */
   let response;
@@ -73,7 +73,7 @@ export async function ask(url, options) {
   }
   if (response.ok) return response;
   const body = await response.json().catch(() => ({ message: `the server answered ${response.status}` }));
-  if (response.status === 401 && !url.endsWith("/session")) signedOut();
+  if (response.status === 401 && !url.endsWith("/session")) signedOutHandler();
   throw new ApiError(response.status, body);
 }
 
@@ -84,7 +84,7 @@ export async function ask(url, options) {
  * @returns {Promise<any>}
  */
 export async function get(path, parameters, signal) {
-  return parse(await (await ask(address(path, parameters), { signal })).text());
+  return parse(await (await fetchOk(apiUrl(path, parameters), { signal })).text());
 }
 
 /**
@@ -114,10 +114,10 @@ export async function send(method, path, body, signal) {
   /** @type {Record<string, string>} */
   const headers = { "X-Platform-Console": "1", "Idempotency-Key": key };
   if (body !== undefined) headers["Content-Type"] = "application/json";
-  const response = await ask(address(path), { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
+  const response = await fetchOk(apiUrl(path), { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
   const text = await response.text();
   return text ? parse(text) : undefined;
 }
 
 /** @param {string} part */
-export const quoted = (part) => encodeURIComponent(part);
+export const encodeSegment = (part) => encodeURIComponent(part);

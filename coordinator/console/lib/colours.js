@@ -1,9 +1,9 @@
 // Colours of curves. Charts are drawn on a canvas, which does not know the variables of the style sheets.
 
-const CURVES = 10;
+const PALETTE_SIZE = 10;
 
 /** @param {string} name  of a variable in styles/base.css */
-export function resolved(name) {
+export function resolveColour(name) {
   const probe = document.createElement("i");
   probe.style.color = `var(--${name})`;
   document.body.append(probe);
@@ -13,11 +13,11 @@ export function resolved(name) {
 }
 
 /** @param {number} index */
-export const curveName = (index) => `c${index % CURVES}`;
+export const paletteColour = (index) => `c${index % PALETTE_SIZE}`;
 
 /**
  * After the colours have been used once, curves are dashed, and then dotted.
  *
  * @param {number} index
  */
-export const dash = (index) => [[], [7, 4], [2, 3]][Math.floor(index / CURVES) % 3];
+export const dashPattern = (index) => [[], [7, 4], [2, 3]][Math.floor(index / PALETTE_SIZE) % 3];

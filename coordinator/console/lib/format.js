@@ -19,14 +19,14 @@ export function duration(us) {
 
 /** @param {number} us @param {number} [nowUs] */
 export function ago(us, nowUs = Date.now() * 1000) {
-  const passed = nowUs - us;
+  const elapsed = nowUs - us;
   const text = (/** @type {number} */ span) => {
     const seconds = span / 1e6;
     const [unit, size] = UNITS.find(([, size]) => seconds >= size) ?? ["s", 1];
     return `${Math.floor(seconds / size)}${unit}`;
   };
-  if (Math.abs(passed) < 5e6) return "now";
-  return passed > 0 ? `${text(passed)} ago` : `in ${text(-passed)}`;
+  if (Math.abs(elapsed) < 5e6) return "now";
+  return elapsed > 0 ? `${text(elapsed)} ago` : `in ${text(-elapsed)}`;
 }
 
 /** In the reader's own time zone, with its name. @param {number} us */
@@ -71,7 +71,7 @@ export function number(value) {
  * @param {unknown[]} values
  * @returns {(value: unknown) => string}
  */
-export function distinguishing(values) {
+export function distinctFormatter(values) {
   const distinct = [...new Set(values.filter((value) => typeof value === "number"))];
   let format = number;
   for (let digits = 5; digits <= 17 && new Set(distinct.map(format)).size < distinct.length; digits++) {

@@ -15,13 +15,13 @@ export function months(count, offsets, now = Date.now()) {
   const spans = (offsets.length ? offsets : [{ from_us: 0, seconds: 0 }])
     .map(({ from_us, seconds }, index) => ({ from: from_us / 1000, until: (offsets[index + 1]?.from_us ?? Infinity) / 1000, ahead: seconds * 1000 }));
   // The first moment at which the zone's clocks show this time or a later one.
-  const moment = (/** @type {number} */ local) => Math.min(...spans.filter(({ until, ahead }) => local - ahead < until)
+  const toUtc = (/** @type {number} */ local) => Math.min(...spans.filter(({ until, ahead }) => local - ahead < until)
     .map(({ from, ahead }) => Math.max(from, local - ahead)));
   const date = new Date(now + (spans.find(({ until }) => now < until)?.ahead ?? 0));
   return Array.from({ length: count }, (_, index) => {
     const from = Date.UTC(date.getUTCFullYear(), date.getUTCMonth() - count + 1 + index, 1);
     const next = Date.UTC(date.getUTCFullYear(), date.getUTCMonth() - count + 2 + index, 1);
-    return { name: new Date(from).toISOString().slice(0, 7), since_us: moment(from) * 1000, until_us: Math.min(moment(next), now) * 1000 };
+    return { name: new Date(from).toISOString().slice(0, 7), since_us: toUtc(from) * 1000, until_us: Math.min(toUtc(next), now) * 1000 };
   });
 }
 
@@ -31,7 +31,7 @@ export function months(count, offsets, now = Date.now()) {
  * @param {string[]} names
  * @param {Pick<CostReport, "rows">[]} reports
  */
-export function matrix(names, reports) {
+export function costsByMonth(names, reports) {
   const first = reports.findIndex((report) => report.rows.some((row) => row.cost_micro > 0));
   const from = first < 0 ? reports.length - 1 : first;
   /** @type {Map<string, {key: string, costs: number[], total: number, gpuUs: number, runs: number}>} */

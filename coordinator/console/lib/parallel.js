@@ -1,6 +1,6 @@
 // Parallel coordinates: each axis is a param or a metric, each run a line that crosses all of them. Pure functions.
 
-import { distinguishing, plain } from "./format.js";
+import { distinctFormatter, plain } from "./format.js";
 
 /**
  * @typedef {{key: string, kind: "linear" | "log" | "names", low: number, high: number, names: string[],
@@ -9,9 +9,9 @@ import { distinguishing, plain } from "./format.js";
  */
 
 /** Two powers of ten apart, steps of a linear axis can no longer be told from each other. */
-const LOG_FROM = 50;
+const MIN_LOG_RATIO = 50;
 /** The part of an axis that the text of a mark needs. */
-const MARK_HEIGHT = 0.08;
+const TICK_HEIGHT = 0.08;
 
 /** @param {string} key @param {unknown[]} values @returns {Axis} */
 export function axis(key, values) {
@@ -22,7 +22,7 @@ export function axis(key, values) {
   const isExact = numbers.length === names.length && !names.some((name) => /^-?\d{16,}$/.test(name));
   if (numbers.length && numbers.every(Number.isFinite) && (isExact || key.startsWith("metrics."))) {
     const [low, high] = [Math.min(...numbers), Math.max(...numbers)];
-    return { key, kind: low > 0 && high / low >= LOG_FROM ? "log" : "linear", low, high, names: [], values: numbers };
+    return { key, kind: low > 0 && high / low >= MIN_LOG_RATIO ? "log" : "linear", low, high, names: [], values: numbers };
   }
   return { key, kind: "names", low: 0, high: names.length - 1, names, values: [] };
 }
@@ -42,15 +42,15 @@ export function position({ kind, low, high, names }, value) {
 }
 
 /** Marks of an axis, as position and text. @param {Axis} axis @returns {[number, string][]} */
-export function marks(axis) {
+export function ticks(axis) {
   /** @type {[number, unknown][]} */
   const spaced = [];
   for (const value of axis.kind === "names" ? axis.names : axis.values) {
     const at = /** @type {number} */ (position(axis, value));
     const last = spaced.at(-1);
-    if (at === 1 || !last || Math.min(at - last[0], 1 - at) >= MARK_HEIGHT) spaced.push([at, value]);
+    if (at === 1 || !last || Math.min(at - last[0], 1 - at) >= TICK_HEIGHT) spaced.push([at, value]);
   }
-  const format = axis.key.startsWith("metrics.") ? distinguishing(spaced.map(([, value]) => value)) : plain;
+  const format = axis.key.startsWith("metrics.") ? distinctFormatter(spaced.map(([, value]) => value)) : plain;
   return spaced.map(([at, value]) => [at, format(value)]);
 }
 
@@ -60,7 +60,7 @@ export function marks(axis) {
  * @param {(number | undefined)[]} positions
  * @param {Record<number, [number, number]>} brushes  by index of the axis
  */
-export function passes(positions, brushes) {
+export function matchesBrushes(positions, brushes) {
   return Object.entries(brushes).every(([index, [from, to]]) => {
     const at = positions[Number(index)];
     return at !== undefined && at >= from && at <= to;

@@ -48,7 +48,7 @@ export function useRoute() {
  *
  * @param {Record<string, string | undefined>} changes
  */
-export function refine(changes) {
+export function updateQuery(changes) {
   const { page, id, query } = parse(location.hash);
   const next = { ...Object.fromEntries(query), ...changes };
   history.replaceState(null, "", link(id ? `${page}/${encodeURIComponent(id)}` : page, next));

@@ -46,11 +46,11 @@ export function row(job, tracked) {
 
 /** The search box takes a filter, or else part of a name. @param {string} input */
 export function asSearch(input) {
-  const words = input.trim();
+  const trimmed = input.trim();
   // Names such as `lr=0.1` are common, so an operator alone does not make a filter.
   const field = /^(\w+\.[^\d\s]|(name|run|run_id|run_name|status|state|user|user_id|start_time|end_time|created|duration|gpus|cost)\b)/i;
-  const isFilter = /[<>]|\s!?=|=\s*['"]/.test(words) || (field.test(words) && /=|\s(i?like|in|is)\b/i.test(words));
-  return isFilter ? { where: words } : { text: words };
+  const isFilter = /[<>]|\s!?=|=\s*['"]/.test(trimmed) || (field.test(trimmed) && /=|\s(i?like|in|is)\b/i.test(trimmed));
+  return isFilter ? { where: trimmed } : { text: trimmed };
 }
 
 /**
@@ -58,7 +58,7 @@ export function asSearch(input) {
  *
  * @param {string} column
  */
-export const named = (column) => column.replace(/^(\w+)\.(.*[^\w.].*)$/s, (_, kind, name) => `${kind}.\`${name.replaceAll("`", "``")}\``);
+export const quoteColumn = (column) => column.replace(/^(\w+)\.(.*[^\w.].*)$/s, (_, kind, name) => `${kind}.\`${name.replaceAll("`", "``")}\``);
 
 /**
  * Names of the params and metrics that occur, most frequent first.
@@ -74,7 +74,7 @@ export function keysOf(rows, kind) {
 }
 
 /** Params with more than one value: the others tell runs apart from nothing. @param {Row[]} rows */
-export function differing(rows) {
+export function differingParams(rows) {
   // A run that has not started could not log a parameter yet, so its absence is no difference.
   const known = (/** @type {string} */ key) => rows.filter((one) => !one.isJob || one.startedUs || key in one.params);
   return keysOf(rows, "params").filter((key) => new Set(known(key).map((one) => plain(one.params[key]))).size > 1);
@@ -86,12 +86,12 @@ export function differing(rows) {
  * @param {Row[]} rows
  * @returns {string[]}
  */
-export function usualColumns(rows) {
+export function defaultColumns(rows) {
   const rank = (/** @type {string} */ key) => (/acc|f1|auc|score|rmse/i.test(key) ? 0 : /val.*loss/i.test(key) ? 1 : /loss/i.test(key) ? 2 : 3);
   const recorded = rows.filter((one) => Object.keys(one.metrics).length);
   const common = keysOf(recorded, "metrics").filter((key) => !key.startsWith("system/"));
   const metrics = common.sort((a, b) => rank(a) - rank(b)).slice(0, 3);
-  const params = differing(recorded).slice(0, 2);
+  const params = differingParams(recorded).slice(0, 2);
   return [...params.map((key) => `params.${key}`), ...metrics.map((key) => `metrics.${key}`)];
 }
 

@@ -52,17 +52,17 @@ export function smooth(ys, weight) {
  * so that neither a spike nor a NaN is lost.
  *
  * @param {Curve} curve
- * @param {number} most
+ * @param {number} maxPoints
  * @returns {Curve}
  */
-export function thin(curve, most) {
+export function downsample(curve, maxPoints) {
   const { xs, ys } = curve;
-  if (xs.length <= most) return curve;
-  const pieces = Math.max(1, Math.floor(most / 2) - 1);
+  if (xs.length <= maxPoints) return curve;
+  const buckets = Math.max(1, Math.floor(maxPoints / 2) - 1);
   const keep = new Set([0, xs.length - 1]);
-  for (let piece = 0; piece < pieces; piece++) {
-    const from = Math.floor((piece * xs.length) / pieces);
-    const to = Math.floor(((piece + 1) * xs.length) / pieces);
+  for (let bucket = 0; bucket < buckets; bucket++) {
+    const from = Math.floor((bucket * xs.length) / buckets);
+    const to = Math.floor(((bucket + 1) * xs.length) / buckets);
     let low = -1;
     let high = -1;
     for (let i = from; i < to; i++) {

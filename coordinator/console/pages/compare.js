@@ -2,18 +2,18 @@
 
 import { html, useEffect, useMemo, useState } from "../vendor/preact-htm.js";
 import { searchRuns } from "../lib/api.js";
-import { curveName } from "../lib/colours.js";
+import { paletteColour } from "../lib/colours.js";
 import { directionOf } from "../lib/direction.js";
-import { distinguishing, plain, plural, shortId } from "../lib/format.js";
-import { useLive } from "../lib/live.js";
-import { link, refine } from "../lib/route.js";
-import { differing, keysOf, named } from "../lib/rows.js";
+import { distinctFormatter, plain, plural, shortId } from "../lib/format.js";
+import { usePolling } from "../lib/polling.js";
+import { link, updateQuery } from "../lib/route.js";
+import { differingParams, keysOf, quoteColumn } from "../lib/rows.js";
 import { useSetting } from "../lib/settings.js";
-import { Choice, Empty, Notice, Page, Problem } from "../parts/basics.js";
-import { grouped, useView } from "../parts/curves.js";
+import { SegmentedControl, Empty, Notice, Page, ErrorMessage } from "../parts/basics.js";
+import { groupMetrics, useView } from "../parts/curves.js";
 import { Status } from "../parts/icons.js";
-import { Parallel } from "../parts/parallel.js";
-import { Together } from "../parts/together.js";
+import { ParallelCoordinates } from "../parts/parallel.js";
+import { OverlayChart } from "../parts/overlay-chart.js";
 
 /** @import { Row } from "../lib/rows.js" */
 /** @import { Direction } from "../lib/direction.js" */
@@ -43,11 +43,11 @@ async function load(scope, metric, directions, signal) {
   const sortedBy = (/** @type {string} */ sort) => searchRuns({ ...scope, sort, limit: MAX_ROWS }, signal);
   const by = metric || (resultsOf((await sortedBy("start_time")).rows)[0] ?? "");
   const direction = directionOf(by, directions);
-  return { by, direction, ...await sortedBy(by ? `${named(`metrics.${by}`)} ${direction === "lower" ? "asc" : "desc"}` : "start_time") };
+  return { by, direction, ...await sortedBy(by ? `${quoteColumn(`metrics.${by}`)} ${direction === "lower" ? "asc" : "desc"}` : "start_time") };
 }
 
 /** Names the best run, or says why there is none. @param {{rows: Row[], total: number, by: string, direction?: Direction}} props */
-function Verdict({ rows, total, by, direction }) {
+function BestRun({ rows, total, by, direction }) {
   const values = rows.map((one) => one.metrics[by]);
   const [first] = /** @type {[Row]} */ (rows);
   if (!values.some((value) => typeof value === "number")) return html`<p class="lead">No run has a finite value of ${by}.</p>`;
@@ -56,8 +56,8 @@ function Verdict({ rows, total, by, direction }) {
   if (typeof values[0] !== "number") return html`<p class="lead">${run} sorts first only because its ${by} is ${values[0]}.</p>`;
   const equal = values.filter((value) => value === values[0]).length;
   const atLeast = equal === rows.length && total > equal ? "at least " : "";
-  const settings = differing(rows).slice(0, 4).map((key) => `${key} ${plain(first.params[key]) || "–"}`).join(", ");
-  return html`<p class="lead">${run} ${equal > 1 ? `ties with ${atLeast}${plural(equal - 1, "other run")} for best` : "is best"}, with ${by} ${distinguishing(values)(values[0])}${settings && html`<span class="muted"> at ${settings}</span>`}.
+  const settings = differingParams(rows).slice(0, 4).map((key) => `${key} ${plain(first.params[key]) || "–"}`).join(", ");
+  return html`<p class="lead">${run} ${equal > 1 ? `ties with ${atLeast}${plural(equal - 1, "other run")} for best` : "is best"}, with ${by} ${distinctFormatter(values)(values[0])}${settings && html`<span class="muted"> at ${settings}</span>`}.
     ${!["finished", "succeeded"].includes(first.state) && html`<span class="warn"> Its state is ${first.state}.</span>`}</p>`;
 }
 
@@ -82,22 +82,22 @@ export default function Compare({ query }) {
   // The link carries the direction, so that a colleague sees the same ranking.
   const directions = query.has("better") ? { ...stored, [metric]: query.get("better") } : stored;
   const scope = array ? { array } : { runs: ids };
-  const { value, error, stale } = useLive((signal) => load(scope, metric, directions, signal), [scope, metric, directions], { every: live ? 5000 : 0 });
+  const { value, error, stale } = usePolling((signal) => load(scope, metric, directions, signal), [scope, metric, directions], { every: live ? 5000 : 0 });
   useEffect(() => {
     if (value) setLive(value.total > value.rows.length || value.rows.some((one) => !one.endedUs));
   }, [value]);
   const { view, controls } = useView();
   const [hidden, hide] = useState(/** @type {string[]} */ ([]));
-  const [point, aim] = useState("");
+  const [highlighted, highlight] = useState("");
   const crumb = { href: "#/runs", text: "Runs" };
   // A run keeps its colour when the ranking changes.
   const colours = useMemo(() => /** @type {Map<string, number>} */ (new Map()), [array, ids.join()]);
-  if (error || !value) return html`<${Page} title="Compare" crumb=${crumb}>${error ? html`<${Problem} error=${error} />` : html`<p class="loading">Reading the runs …</p>`}<//>`;
+  if (error || !value) return html`<${Page} title="Compare" crumb=${crumb}>${error ? html`<${ErrorMessage} error=${error} />` : html`<p class="loading">Reading the runs …</p>`}<//>`;
   const { rows, total, by, direction } = value;
   for (const one of rows) if (!colours.has(one.id)) colours.set(one.id, colours.size);
   if (!rows.length) return html`<${Page} title="Compare" crumb=${crumb}><${Empty} title="Nothing to compare">Tick some <a href="#/runs">runs</a> first.<//><//>`;
 
-  const params = differing(rows);
+  const params = differingParams(rows);
   const same = keysOf(rows, "params").filter((key) => !params.includes(key));
   const metrics = metricsOf(rows);
   const results = [...new Set([...resultsOf(rows), by])].filter(Boolean);
@@ -109,38 +109,38 @@ export default function Compare({ query }) {
     const values = rows.map((one) => one.metrics[key]).filter((each) => typeof each === "number");
     // The best value of another metric may belong to a run that is not shown.
     const better = key === by ? direction : isComplete && directionOf(key, directions);
-    return { key, format: distinguishing(values), best: better && total > 1 ? (better === "lower" ? Math.min : Math.max)(...values) : null };
+    return { key, format: distinctFormatter(values), best: better && total > 1 ? (better === "lower" ? Math.min : Math.max)(...values) : null };
   });
-  const sortBy = (/** @type {string} */ key) => refine({ by: key, better: Object.hasOwn(directions, key) ? directionOf(key, directions) : undefined });
+  const sortBy = (/** @type {string} */ key) => updateQuery({ by: key, better: Object.hasOwn(directions, key) ? directionOf(key, directions) : undefined });
   const setDirection = (/** @type {string} */ better) => {
     store({ ...stored, [by]: better });
-    refine({ by, better });
+    updateQuery({ by, better });
   };
 
   return html`<${Page} title=${`Compare ${plural(total, "run")}`} crumb=${crumb} actions=${metrics.length > 0 && html`
     <label class="inline">Sort by<select value=${by} onChange=${(/** @type {any} */ event) => sortBy(event.target.value)}>
       ${metrics.map((key) => html`<option value=${key} selected=${key === by}>${key}</option>`)}</select></label>
-    ${by && html`<${Choice} label="Direction of ${by}" value=${direction ?? ""} choose=${setDirection} options=${[["lower", "Lower is better"], ["higher", "Higher is better"]]} />`}`}>
+    ${by && html`<${SegmentedControl} label="Direction of ${by}" value=${direction ?? ""} choose=${setDirection} options=${[["lower", "Lower is better"], ["higher", "Higher is better"]]} />`}`}>
     ${missing > 0 && html`<${Notice} kind="warning">${plural(missing, "run")} of this link cannot be shown: deleted, or not visible to you.<//>`}
-    ${by && total > 1 && html`<${Verdict} ...${value} />`}
+    ${by && total > 1 && html`<${BestRun} ...${value} />`}
     ${!isComplete && html`<p class="muted">All ${plural(total, "run")} are sorted. The table and the charts show the first ${rows.length}.</p>`}
     ${rows.length > 2 && params.length > 0 && by && html`<section><h2>Parameters and results</h2>
-      <${Parallel} rows=${shown} columns=${params.slice(0, 7).map((key) => `params.${key}`)} metric=${`metrics.${by}`} direction=${direction} point=${point} aim=${aim} /></section>`}
+      <${ParallelCoordinates} rows=${shown} columns=${params.slice(0, 7).map((key) => `params.${key}`)} metric=${`metrics.${by}`} direction=${direction} point=${highlighted} aim=${highlight} /></section>`}
     <section><div class="section-head"><h2>${params.length ? "Differences" : "Results"}</h2>
       ${same.length > 0 && html`<span class="muted cut" title=${same.map((key) => `${key}: ${plain(rows[0]?.params[key])}`).join("\n")}>the same${!isComplete && ` in these ${rows.length}`}: ${same.slice(0, 5).join(", ")}${same.length > 5 && ` and ${same.length - 5} more`}</span>`}</div>
       <div class="scroll comparison" tabindex="0" role="region" aria-label="Params and results"><table class="rows"><thead><tr><th scope="col">Run</th>
         ${params.map((key) => html`<th scope="col" class="right">${key}</th>`)}
         ${results.map((key) => html`<th scope="col" class="right" aria-sort=${key === by ? (lower ? "ascending" : "descending") : undefined}><button onClick=${() => sortBy(key)}>${key}${key === by && (lower ? " ↑" : " ↓")}</button></th>`)}</tr></thead>
-      <tbody>${rows.map((one) => html`<tr key=${one.id} class=${point === one.id ? "aimed" : ""} onPointerEnter=${() => aim(one.id)} onPointerLeave=${() => aim("")}>
+      <tbody>${rows.map((one) => html`<tr key=${one.id} class=${highlighted === one.id ? "aimed" : ""} onPointerEnter=${() => highlight(one.id)} onPointerLeave=${() => highlight("")}>
         <td><span class="entry"><input type="checkbox" checked=${!hidden.includes(one.id)} aria-label="Show ${one.id} in the charts"
-            style=${{ accentColor: `var(--${curveName(colours.get(one.id) ?? 0)})` }}
+            style=${{ accentColor: `var(--${paletteColour(colours.get(one.id) ?? 0)})` }}
             onChange=${() => hide(hidden.includes(one.id) ? hidden.filter((id) => id !== one.id) : [...hidden, one.id])} />
           <${Status} state=${one.state} only /><a href=${link(`runs/${encodeURIComponent(one.id)}`)}>${one.name}</a><span class="muted" title=${one.id}>${shortId(one.id)}</span></span></td>
         ${params.map((key) => html`<td class="right">${plain(one.params[key])}</td>`)}
         ${columns.map(({ key, format, best }) => html`<td class="right ${one.metrics[key] === best ? "best" : ""}">${format(one.metrics[key])}</td>`)}
       </tr>`)}</tbody></table></div></section>
     ${metrics.length > 0 && html`<section><div class="section-head"><h2>Metrics</h2><div class="actions wrap">${controls}</div></div>
-      ${grouped(metrics.filter((key) => rows.some((one) => one.curves.includes(key)))).map(([group, keys]) => html`<div class="charts large" key=${group}>${keys.map((key) => html`<${Together} key=${key} title=${key} entries=${entries(shown, key, colours)} view=${view} point=${point} aim=${aim} />`)}</div>`)}</section>`}
+      ${groupMetrics(metrics.filter((key) => rows.some((one) => one.curves.includes(key)))).map(([group, keys]) => html`<div class="charts large" key=${group}>${keys.map((key) => html`<${OverlayChart} key=${key} title=${key} entries=${entries(shown, key, colours)} view=${view} point=${highlighted} aim=${highlight} />`)}</div>`)}</section>`}
     ${metrics.length === 0 && html`<${Empty} small title="None of these runs has recorded metrics" command=${'run.log_metrics({"loss": loss})'} />`}
   <//>`;
 }

@@ -3,10 +3,10 @@
 import { html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
 import { exactTime, money, plural } from "../lib/format.js";
-import { useLive } from "../lib/live.js";
-import { matrix, months, spreadsheet } from "../lib/months.js";
-import { refine } from "../lib/route.js";
-import { Bar, Choice, Empty, Loading, Page, Problem, Time } from "../parts/basics.js";
+import { usePolling } from "../lib/polling.js";
+import { costsByMonth, months, spreadsheet } from "../lib/months.js";
+import { updateQuery } from "../lib/route.js";
+import { Bar, SegmentedControl, Empty, Loading, Page, ErrorMessage, Time } from "../parts/basics.js";
 import { Icon } from "../parts/icons.js";
 
 /** @import { Budget, CostReport, TimeZone } from "../lib/types.js" */
@@ -27,12 +27,12 @@ function save(name, content) {
 }
 
 /** @param {{budget: Budget}} props */
-function BudgetLine({ budget }) {
+function BudgetCard({ budget }) {
   const { amount_micro: amount, spent_micro: spent, projected_micro: projected, currency } = budget;
   const over = projected !== undefined && projected > amount;
   const kind = spent >= amount ? "bad" : over ? "warn" : "";
-  const of = budget.tenant ?? `${budget.tag?.key}=${budget.tag?.value}`;
-  return html`<li><div class="budget-head"><b>${budget.name}</b><span class="muted">${of}, ${budget.period === "once" ? "in all" : `each ${budget.period}`}</span>
+  const scope = budget.tenant ?? `${budget.tag?.key}=${budget.tag?.value}`;
+  return html`<li><div class="budget-head"><b>${budget.name}</b><span class="muted">${scope}, ${budget.period === "once" ? "in all" : `each ${budget.period}`}</span>
       <span class="amount">${money(spent, currency)} <span class="muted">of ${money(amount, currency)}</span></span></div>
     <${Bar} part=${spent / amount} kind=${kind} label="${Math.round((100 * spent) / amount)} percent of ${budget.name} spent" />
     <p class="muted">${budget.state === "stopped" && html`<span class="bad">No run starts. </span>`}
@@ -43,45 +43,45 @@ function BudgetLine({ budget }) {
 /** @param {{query: URLSearchParams}} props */
 export default function Costs({ query }) {
   const by = query.get("by") ?? "team";
-  const { value: reports, error, stale } = useLive(async (signal) => {
+  const { value: reports, error, stale } = usePolling(async (signal) => {
     const { time_zone: zone, offsets } = /** @type {TimeZone} */ (await get("time-zone", {}, signal));
-    const asked = months(MONTHS, offsets);
-    return Promise.all(asked.map(({ since_us, until_us }) => get("cost", { by, since_us, until_us }, signal)))
-      .then((all) => ({ zone, names: asked.map((month) => month.name), all: /** @type {CostReport[]} */ (all) }));
+    const periods = months(MONTHS, offsets);
+    return Promise.all(periods.map(({ since_us, until_us }) => get("cost", { by, since_us, until_us }, signal)))
+      .then((all) => ({ zone, names: periods.map((month) => month.name), all: /** @type {CostReport[]} */ (all) }));
   }, [by], { every: 60_000 });
-  const { value: budgets } = useLive((signal) => get("budgets", {}, signal), [], { every: 60_000 });
+  const { value: budgets } = usePolling((signal) => get("budgets", {}, signal), [], { every: 60_000 });
   if (!reports) return html`<${Page} title="Costs"><${Loading} error=${error} /><//>`;
   const { zone, names, all } = reports;
-  const { months: shown, rows } = matrix(names, all);
+  const { months: shown, rows } = costsByMonth(names, all);
   const current = /** @type {CostReport} */ (all.at(-1));
   const { currency } = current;
-  const most = Math.max(1, ...rows.map((row) => row.costs.at(-1) ?? 0));
-  const named = (/** @type {string} */ name) => new Date(`${name}-15`).toLocaleDateString(undefined, { month: "short", year: "2-digit" });
-  const before = all.at(-2)?.total.cost_micro ?? 0;
+  const maxCost = Math.max(1, ...rows.map((row) => row.costs.at(-1) ?? 0));
+  const monthLabel = (/** @type {string} */ name) => new Date(`${name}-15`).toLocaleDateString(undefined, { month: "short", year: "2-digit" });
+  const lastMonthCost = all.at(-2)?.total.cost_micro ?? 0;
   const sums = shown.map((_, index) => rows.reduce((sum, row) => sum + (row.costs[index] ?? 0), 0));
   const download = () => save(`costs-by-${by}.csv`, spreadsheet([[by, ...shown, "total", "gpu_hours", "runs", "currency"],
     ...rows.map((row) => [row.key, ...row.costs.map((cost) => cost / 1e6), row.total / 1e6, Number((row.gpuUs / 3.6e9).toFixed(3)), row.runs, currency])]));
   return html`<${Page} title="Costs" actions=${rows.length > 0 && html`<button class="button" onClick=${download}><${Icon} name="down" />CSV</button>`}>
-    <${Problem} error=${error} />
+    <${ErrorMessage} error=${error} />
     <dl class="facts results">
       <div><dt>This month</dt><dd>${money(current.total.cost_micro, currency)}</dd></div>
-      ${before > 0 && html`<div><dt>Last month</dt><dd>${money(before, currency)}</dd></div>`}
+      ${lastMonthCost > 0 && html`<div><dt>Last month</dt><dd>${money(lastMonthCost, currency)}</dd></div>`}
       <div><dt>GPU hours</dt><dd>${hours(current.total.gpu_us)}</dd></div>
       <div><dt>Runs</dt><dd>${current.total.runs.toLocaleString()}</dd></div>
     </dl>
     <p class="muted">Months begin at midnight ${zone}.${current.simulated && " Some of these GPUs are simulated."}</p>
-    <section><div class="section-head"><h2>By month</h2><${Choice} label="Group by" value=${by} options=${GROUPS} choose=${(/** @type {string} */ next) => refine({ by: next })} /></div>
-      ${rows.length ? html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows costs"><thead><tr><th scope="col">${GROUPS.find(([key]) => key === by)?.[1] ?? by}</th><th class="share"><span class="unseen">Part of this month</span></th>
-          ${shown.map((name) => html`<th scope="col" class="right">${named(name)}</th>`)}<th scope="col" class="right">GPU hours</th><th scope="col" class="right">Runs</th>${shown.length > 1 && html`<th scope="col" class="right">Total</th>`}</tr></thead>
+    <section><div class="section-head"><h2>By month</h2><${SegmentedControl} label="Group by" value=${by} options=${GROUPS} choose=${(/** @type {string} */ next) => updateQuery({ by: next })} /></div>
+      ${rows.length ? html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows costs"><thead><tr><th scope="col">${GROUPS.find(([key]) => key === by)?.[1] ?? by}</th><th class="share"><span class="visually-hidden">Part of this month</span></th>
+          ${shown.map((name) => html`<th scope="col" class="right">${monthLabel(name)}</th>`)}<th scope="col" class="right">GPU hours</th><th scope="col" class="right">Runs</th>${shown.length > 1 && html`<th scope="col" class="right">Total</th>`}</tr></thead>
         <tbody>${rows.map((row) => html`<tr key=${row.key}><td>${row.key || html`<span class="muted">without ${by}</span>`}</td>
-          <td class="share"><${Bar} part=${(row.costs.at(-1) ?? 0) / most} label="this month ${money(row.costs.at(-1) ?? 0, currency)}" /></td>
+          <td class="share"><${Bar} part=${(row.costs.at(-1) ?? 0) / maxCost} label="this month ${money(row.costs.at(-1) ?? 0, currency)}" /></td>
           ${row.costs.map((cost) => html`<td class="right">${cost ? money(cost, currency) : html`<span class="muted">–</span>`}</td>`)}
           <td class="right">${hours(row.gpuUs)}</td><td class="right">${row.runs.toLocaleString()}</td>${shown.length > 1 && html`<td class="right"><b>${money(row.total, currency)}</b></td>`}</tr>`)}</tbody>
         <tfoot><tr><td>All</td><td class="share"></td>${sums.map((sum) => html`<td class="right"><b>${money(sum, currency)}</b></td>`)}<td class="right">${hours(rows.reduce((sum, row) => sum + row.gpuUs, 0))}</td><td class="right">${rows.reduce((sum, row) => sum + row.runs, 0).toLocaleString()}</td>
           ${shown.length > 1 && html`<td class="right"><b>${money(rows.reduce((sum, row) => sum + row.total, 0), currency)}</b></td>`}</tr></tfoot></table></div>`
         : html`<${Empty} small title="Nothing was spent" command="platform run train.py">Runs are charged to their team for as long as they hold GPUs.<//>`}</section>
     <section><div class="section-head"><h2>Budgets</h2>${budgets?.budgets.length > 0 && html`<span class="muted">${plural(budgets.budgets.length, "budget")}</span>`}</div>
-      ${budgets && (budgets.budgets.length ? html`<ul class="budgets">${budgets.budgets.map((/** @type {Budget} */ budget) => html`<${BudgetLine} key=${budget.name} budget=${budget} />`)}</ul>`
+      ${budgets && (budgets.budgets.length ? html`<ul class="budgets">${budgets.budgets.map((/** @type {Budget} */ budget) => html`<${BudgetCard} key=${budget.name} budget=${budget} />`)}</ul>`
         : html`<${Empty} small title="No budgets" command="platform budgets set nlp-month --tenant nlp --amount 5000">A budget warns before the money is spent, and can stop new runs after.<//>`)}</section>
   <//>`;
 }

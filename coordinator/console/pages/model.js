@@ -1,14 +1,14 @@
 // One model: what serves now, how it does, and its versions.
 
 import { html, useMemo } from "../vendor/preact-htm.js";
-import { get, quoted, send } from "../lib/api.js";
-import { curveName } from "../lib/colours.js";
+import { get, encodeSegment, send } from "../lib/api.js";
+import { paletteColour } from "../lib/colours.js";
 import { bytes, number, shortId } from "../lib/format.js";
-import { useLive } from "../lib/live.js";
+import { usePolling } from "../lib/polling.js";
 import { byVersion } from "../lib/traffic.js";
 import { Approvals } from "../parts/approvals.js";
-import { askFirst } from "../parts/ask.js";
-import { Command, Empty, Loading, Notice, Page, Problem, Time } from "../parts/basics.js";
+import { confirmAction } from "../parts/dialog.js";
+import { Command, Empty, Loading, Notice, Page, ErrorMessage, Time } from "../parts/basics.js";
 import { Chart } from "../parts/chart.js";
 import { Status } from "../parts/icons.js";
 
@@ -16,19 +16,19 @@ import { Status } from "../parts/icons.js";
 /** @import { Minute } from "../lib/traffic.js" */
 
 const VIEW = /** @type {const} */ ({ by: "time", log: false, smoothing: 0 });
-const OVER = ["retired", "failed"];
+const TERMINAL_STATES = ["retired", "failed"];
 
 /** @param {{minutes: Minute[]}} props */
 function Traffic({ minutes }) {
   const charts = useMemo(() => /** @type {const} */ ([["requests", "Requests a minute"], ["errors", "Errors a minute"], ["p50_ms", "Median latency, ms"], ["p99_ms", "99th percentile, ms"]]).map(([field, title]) => ({
-    title, lines: byVersion(minutes, field, Date.now() * 1000).map(([version, curve]) => ({ label: `v${version}`, colour: curveName(version - 1), index: version - 1, curve })),
+    title, lines: byVersion(minutes, field, Date.now() * 1000).map(([version, curve]) => ({ label: `v${version}`, colour: paletteColour(version - 1), index: version - 1, curve })),
   })), [minutes]);
   if (!minutes.length) return html`<p class="muted">No requests in the last hour.</p>`;
   return html`<div class="charts large">${charts.map(({ title, lines }) => html`<${Chart} key=${title} title=${title} lines=${lines} view=${VIEW} height=${150} />`)}</div>`;
 }
 
 /** @param {{model: string, release: Release, act: (change: string, version?: number) => void, promote: (version: number, production: boolean) => void}} props */
-function Serving({ model, release, act, promote }) {
+function ReleaseCard({ model, release, act, promote }) {
   const { version, state } = release;
   return html`<li class="release"><div class="section-head"><${Status} state=${state} label=${html`<b>v${version}</b> ${state.replaceAll("-", " ")}`} />
       ${release.weight_percent > 0 && html`<span class="tag">${release.weight_percent} % of the requests</span>`}
@@ -46,24 +46,24 @@ function Serving({ model, release, act, promote }) {
 
 /** @param {{id: string}} props */
 export default function ModelPage({ id }) {
-  const { value, error, reload } = useLive(async (signal) => {
+  const { value, error, reload } = usePolling(async (signal) => {
     const none = () => undefined;
     // The list also answers for a model that was never served.
-    const [model, { deployments }] = await Promise.all([get(`models/${quoted(id)}`, {}, signal), get("deployments", {}, signal)]);
+    const [model, { deployments }] = await Promise.all([get(`models/${encodeSegment(id)}`, {}, signal), get("deployments", {}, signal)]);
     const deployment = /** @type {Deployment[]} */ (deployments).find((one) => one.model === id);
-    const traffic = deployment ? await get(`deployments/${quoted(id)}/traffic`, {}, signal).catch(none) : undefined;
+    const traffic = deployment ? await get(`deployments/${encodeSegment(id)}/traffic`, {}, signal).catch(none) : undefined;
     return { model: /** @type {Model} */ (model), deployment, minutes: /** @type {Minute[]} */ (traffic?.minutes ?? []) };
   }, [id]);
   const crumb = { href: "#/models", text: "Models" };
   if (!value) return html`<${Page} title=${id} crumb=${crumb}><${Loading} error=${error} /><//>`;
   const { model, deployment, minutes } = value;
   const releases = deployment?.releases ?? [];
-  const active = releases.filter((one) => !OVER.includes(one.state));
+  const active = releases.filter((one) => !TERMINAL_STATES.includes(one.state));
   const serving = active.filter((one) => one.state !== "awaiting-approval");
-  const of = new Map([...releases].reverse().map((one) => [one.version, one]));
-  const before = releases.some((one) => one.version !== deployment?.production && one.state === "retired" && one.goal === "production");
+  const releaseByVersion = new Map([...releases].reverse().map((one) => [one.version, one]));
+  const canRollBack = releases.some((one) => one.version !== deployment?.production && one.state === "retired" && one.goal === "production");
 
-  const promote = (/** @type {number} */ version, /** @type {boolean} */ production) => askFirst({
+  const promote = (/** @type {number} */ version, /** @type {boolean} */ production) => confirmAction({
     title: production ? `Bring ${id} v${version} into production?` : `Serve ${id} v${version} in staging?`,
     text: production ? `It is tried first. Then it gets a part of the requests, and all of them once it has proven as good${deployment?.production ? ` as v${deployment.production}` : ""}.` : "It is tried, and answers at an address of its own.",
     button: production ? "Promote" : "Serve", reason: "Reason (optional)", done: `v${version} is on its way`,
@@ -73,31 +73,31 @@ export default function ModelPage({ id }) {
     },
   });
   const act = (/** @type {string} */ change, /** @type {number | undefined} */ version = undefined) => {
-    const words = /** @type {Record<string, [string, string]>} */ ({
+    const labels = /** @type {Record<string, [string, string]>} */ ({
       rollback: ["Roll back", "The version before answers all requests again."], stop: ["Stop serving", "Requests to it fail from then on."],
       pause: ["Pause", "The part of the requests that it gets stays as it is."], resume: ["Resume", "It gets more of the requests, step by step."],
     })[change] ?? [change, ""];
-    askFirst({
-      title: `${words[0]} ${id}${version ? ` v${version}` : ""}?`, text: words[1], button: words[0], danger: change === "stop" || change === "rollback", reason: "Reason (optional)",
+    confirmAction({
+      title: `${labels[0]} ${id}${version ? ` v${version}` : ""}?`, text: labels[1], button: labels[0], danger: change === "stop" || change === "rollback", reason: "Reason (optional)",
       run: async (reason) => {
-        await send("POST", `deployments/${quoted(id)}/${change}`, { ...(version && { version }), ...(reason && { reason }) });
+        await send("POST", `deployments/${encodeSegment(id)}/${change}`, { ...(version && { version }), ...(reason && { reason }) });
         reload();
       },
     });
   };
-  const asked = active.flatMap((one) => (one.approval?.state === "awaited" ? [one.approval] : []));
-  return html`<${Page} title=${id} crumb=${crumb} actions=${before && deployment?.production && html`<button class="button danger" onClick=${() => act("rollback")}>Roll back</button>`}>
-    <${Problem} error=${error} />
-    ${asked.length > 0 && html`<section class="first"><h2>Pending approvals</h2><${Approvals} approvals=${asked} releases=${releases.map((one) => ({ ...one, model: id }))} then=${reload} /></section>`}
+  const pending = active.flatMap((one) => (one.approval?.state === "awaited" ? [one.approval] : []));
+  return html`<${Page} title=${id} crumb=${crumb} actions=${canRollBack && deployment?.production && html`<button class="button danger" onClick=${() => act("rollback")}>Roll back</button>`}>
+    <${ErrorMessage} error=${error} />
+    ${pending.length > 0 && html`<section class="first"><h2>Pending approvals</h2><${Approvals} approvals=${pending} releases=${releases.map((one) => ({ ...one, model: id }))} onChange=${reload} /></section>`}
     <section class="first"><h2>Serving</h2>
-      ${serving.length ? html`<ul>${serving.map((one) => html`<${Serving} key=${one.version} model=${id} release=${one} act=${act} promote=${promote} />`)}</ul>`
+      ${serving.length ? html`<ul>${serving.map((one) => html`<${ReleaseCard} key=${one.version} model=${id} release=${one} act=${act} promote=${promote} />`)}</ul>`
         : html`<${Empty} small title="Not served yet" command=${`platform deploy ${id}`} />`}</section>
     ${active.length > 0 && html`<section><h2>Last hour</h2><${Traffic} minutes=${minutes} /></section>`}
-    <section><h2>Versions</h2><div class="scroll"><table class="rows"><thead><tr><th scope="col">Version</th><th scope="col">Trained by</th><th scope="col">Framework</th><th scope="col">Metric</th><th scope="col" class="right">Size</th><th scope="col">Release</th><th scope="col" class="right">Registered</th><th><span class="unseen">Change</span></th></tr></thead>
+    <section><h2>Versions</h2><div class="scroll"><table class="rows"><thead><tr><th scope="col">Version</th><th scope="col">Trained by</th><th scope="col">Framework</th><th scope="col">Metric</th><th scope="col" class="right">Size</th><th scope="col">Release</th><th scope="col" class="right">Registered</th><th><span class="visually-hidden">Change</span></th></tr></thead>
       <tbody>${[...model.versions].reverse().map((one) => {
-        const release = of.get(one.version);
+        const release = releaseByVersion.get(one.version);
         const gate = /** @type {any} */ (release)?.metric;
-        const idle = !release || OVER.includes(release.state);
+        const idle = !release || TERMINAL_STATES.includes(release.state);
         return html`<tr key=${one.version}><td><b>v${one.version}</b></td><td><a href="#/runs/${one.run}">${shortId(one.run)}</a></td><td>${one.framework}</td>
           <td>${gate?.value !== undefined && html`${gate.measured} ${number(gate.value)} <span class="muted">needs ${gate.needed}</span>`}</td>
           <td class="right nowrap">${bytes(one.files.reduce((sum, file) => sum + file.size_bytes, 0))}</td>

@@ -3,9 +3,9 @@
 import { html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
 import { shortId } from "../lib/format.js";
-import { useLive } from "../lib/live.js";
+import { usePolling } from "../lib/polling.js";
 import { Approvals } from "../parts/approvals.js";
-import { Empty, Loading, Page, Problem, Time } from "../parts/basics.js";
+import { Empty, Loading, Page, ErrorMessage, Time } from "../parts/basics.js";
 import { Status } from "../parts/icons.js";
 
 /** @import { Approval, Deployment, Model } from "../lib/types.js" */
@@ -14,16 +14,16 @@ import { Status } from "../parts/icons.js";
 export const releasesOf = (deployments) => deployments.flatMap((one) => one.releases.map((release) => ({ ...release, model: one.model })));
 
 export default function Models() {
-  const { value, error, reload } = useLive(async (signal) => {
+  const { value, error, reload } = usePolling(async (signal) => {
     const [{ models }, { deployments }, { approvals }] = await Promise.all([get("models", {}, signal), get("deployments", {}, signal), get("approvals", {}, signal)]);
     return { models: /** @type {Model[]} */ (models), deployments: /** @type {Deployment[]} */ (deployments), approvals: /** @type {Approval[]} */ (approvals) };
   }, [], { every: 10_000 });
   if (!value) return html`<${Page} title="Models"><${Loading} error=${error} /><//>`;
   const served = new Map(value.deployments.map((one) => [one.model, one]));
-  const awaited = value.approvals.filter((one) => one.state === "awaited");
+  const pending = value.approvals.filter((one) => one.state === "awaited");
   return html`<${Page} title="Models">
-    <${Problem} error=${error} />
-    ${awaited.length > 0 && html`<section class="first"><h2>Pending approvals</h2><${Approvals} approvals=${awaited} releases=${releasesOf(value.deployments)} then=${reload} /></section>`}
+    <${ErrorMessage} error=${error} />
+    ${pending.length > 0 && html`<section class="first"><h2>Pending approvals</h2><${Approvals} approvals=${pending} releases=${releasesOf(value.deployments)} onChange=${reload} /></section>`}
     ${!value.models.length && html`<${Empty} title="No models yet" command=${'run.register_model(model, "churn")'}>A line at the end of the script saves a model as the next version.<//>`}
     ${value.models.length > 0 && html`<div class="scroll"><table class="rows"><thead><tr><th scope="col">Model</th><th scope="col">Team</th><th scope="col">Latest</th><th scope="col">Trained by</th><th scope="col">Serving</th><th scope="col" class="right">Registered</th></tr></thead>
       <tbody>${value.models.map((model) => {

@@ -1,19 +1,19 @@
 // One run: its curves while it trains, and what it waits for while it does not.
 
 import { html, useEffect, useState } from "../vendor/preact-htm.js";
-import { address, get, quoted, send } from "../lib/api.js";
+import { apiUrl, get, encodeSegment, send } from "../lib/api.js";
 import { duration, exactTime, gpus, money, plural, shortId } from "../lib/format.js";
-import { POLL_MS, follow, useLive } from "../lib/live.js";
+import { POLL_MS, follow, usePolling } from "../lib/polling.js";
 import { link } from "../lib/route.js";
 import { gpusOf } from "../lib/rows.js";
-import { askFirst, tell } from "../parts/ask.js";
-import { Loading, Notice, Page, Problem, Time } from "../parts/basics.js";
+import { confirmAction, showToast } from "../parts/dialog.js";
+import { Loading, Notice, Page, ErrorMessage, Time } from "../parts/basics.js";
 import { Curves } from "../parts/curves.js";
 import { Details } from "../parts/details.js";
 import { Files } from "../parts/files.js";
 import { Icon, Status } from "../parts/icons.js";
 import { Log } from "../parts/log.js";
-import { Why } from "../parts/why.js";
+import { WaitReason } from "../parts/wait-reason.js";
 
 /** @import { MetricLatest, RunView, TrackedRun, Whoami } from "../lib/types.js" */
 
@@ -28,13 +28,13 @@ const TABS = /** @type {const} */ ([["", "Metrics"], ["log", "Log"], ["files", "
  * @param {string} id
  * @param {boolean} isJob
  */
-function useFollowed(id, isJob) {
+function useRunStream(id, isJob) {
   const [state, setState] = useState(/** @type {Followed | undefined} */ (undefined));
   const [error, setError] = useState(/** @type {any} */ (undefined));
   useEffect(() => {
     if (!isJob) return undefined;
     let end = () => {};
-    let gone = false;
+    let cancelled = false;
     /** @type {ReturnType<typeof setTimeout> | undefined} */
     let timer;
     /** @type {Followed | undefined} */
@@ -43,26 +43,26 @@ function useFollowed(id, isJob) {
       timer = undefined;
       setState(newest);
     };
-    const begin = () => get(`runs/${quoted(id)}`).then((run) => {
-      if (gone) return;
+    const begin = () => get(`runs/${encodeSegment(id)}`).then((run) => {
+      if (cancelled) return;
       setError(undefined);
       newest = { run };
       show();
       if (run.ended_us) return;
-      end = follow(address(`runs/${quoted(id)}/watch`, { settling: true }), (line) => {
+      end = follow(apiUrl(`runs/${encodeSegment(id)}/watch`, { settling: true }), (line) => {
         newest = { follows: true, run: line.run, metrics: { ...newest?.metrics, ...line.metrics }, progress: line.progress ?? newest?.progress };
         timer ??= setTimeout(show, 500);
         return !line.run.ended_us || Boolean(line.is_settling);
       });
     }, (problem) => {
-      if (gone) return;
+      if (cancelled) return;
       setError(problem);
       // Without an answer, or with a fault of the server, it may still come.
       if (!problem.status || problem.status >= 500) timer = setTimeout(begin, POLL_MS);
     });
     begin();
     return () => {
-      gone = true;
+      cancelled = true;
       clearTimeout(timer);
       end();
     };
@@ -73,11 +73,11 @@ function useFollowed(id, isJob) {
 /** @param {RunView} run @param {boolean} waits */
 function devices(run, waits) {
   const members = waits ? [] : run.attempts.at(-1)?.members ?? [];
-  const held = members.flatMap((member) => member.devices);
-  const models = [...new Set(held.map((device) => device.model))];
-  const asked = gpusOf(run);
-  if (!held.length) return asked ? `${gpus(asked * 1000)} × ${run.spec.gpu_model ?? "GPU"}` : "none";
-  const share = held.reduce((sum, device) => sum + device.share_milli, 0);
+  const allocated = members.flatMap((member) => member.devices);
+  const models = [...new Set(allocated.map((device) => device.model))];
+  const requested = gpusOf(run);
+  if (!allocated.length) return requested ? `${gpus(requested * 1000)} × ${run.spec.gpu_model ?? "GPU"}` : "none";
+  const share = allocated.reduce((sum, device) => sum + device.share_milli, 0);
   const nodes = members.length > 1 ? plural(members.length, "node") : members[0]?.node;
   return `${gpus(share)} × ${models.join(", ")} on ${nodes}`;
 }
@@ -88,33 +88,33 @@ async function runAgain(run) {
   try {
     const plan = await send("POST", "runs", { spec, dry_run: true });
     const price = plan.price_per_hour_micro ? `${money(plan.price_per_hour_micro, plan.currency)} an hour` : "no GPU costs";
-    askFirst({
+    confirmAction({
       title: `Run ${run.spec.name} again?`,
       text: `Same files, same command. ${price}${plan.price_at_most ? " at most" : ""}; ${plan.starts_now ? "it starts at once" : `it waits: ${plan.waits_because ?? "for its turn"}`}.`,
       button: "Run again",
       run: async () => {
-        const answer = await send("POST", "runs", { spec });
-        location.hash = link(`runs/${answer.run.id}`);
+        const response = await send("POST", "runs", { spec });
+        location.hash = link(`runs/${response.run.id}`);
       },
     });
   } catch (error) {
     const { message, hint } = /** @type {any} */ (error);
-    tell([message, hint].filter(Boolean).join(" – "));
+    showToast([message, hint].filter(Boolean).join(" – "));
   }
 }
 
 /** @param {RunView} run */
 function stop(run) {
-  askFirst({
+  confirmAction({
     title: `Stop ${run.spec.name}?`,
     text: run.started_us ? "Its program is asked to end. What it has recorded is kept." : "It leaves the queue.",
     button: "Stop the run", danger: true, reason: "Reason (optional)", done: `${run.id} is being stopped`,
-    run: (reason) => send("POST", `runs/${quoted(run.id)}/cancel`, reason ? { reason } : {}),
+    run: (reason) => send("POST", `runs/${encodeSegment(run.id)}/cancel`, reason ? { reason } : {}),
   });
 }
 
 /** @param {{run?: RunView, tracked?: TrackedRun, progress?: {done: number, total: number}, waits: boolean}} props */
-function Facts({ run, tracked, progress, waits }) {
+function Summary({ run, tracked, progress, waits }) {
   // A run that was stopped for another one waits again, and its last start says nothing.
   const started = waits ? undefined : run ? run.started_us : tracked?.started_us;
   const ended = run ? run.ended_us : tracked?.ended_us;
@@ -135,7 +135,7 @@ function Facts({ run, tracked, progress, waits }) {
 /** @param {{id: string, query: URLSearchParams, whoami: Whoami}} props */
 export default function Run({ id, query }) {
   const isJob = /^run-\d+$/.test(id);
-  const { followed, error } = useFollowed(id, isJob);
+  const { followed, error } = useRunStream(id, isJob);
   const run = followed?.run;
   const ended = isJob ? run?.ended_us : undefined;
   // Params, files and the names of metrics. The stream tells the newest values of a run of the platform, so asking
@@ -143,10 +143,10 @@ export default function Run({ id, query }) {
   const every = ended ? 0 : isJob ? 15_000 : 5000;
   // A run that has recorded nothing yet is not there to be asked for.
   const recorded = !isJob || Boolean(ended ?? followed?.metrics ?? followed?.progress);
-  const { value: tracked, error: lacks } = useLive(async (signal) => (recorded ? get(`tracking/${quoted(id)}`, {}, signal) : undefined), [id, Boolean(ended), recorded], { every });
-  const problem = error ?? (!isJob && lacks);
+  const { value: tracked, error: trackingError } = usePolling(async (signal) => (recorded ? get(`tracking/${encodeSegment(id)}`, {}, signal) : undefined), [id, Boolean(ended), recorded], { every });
+  const problem = error ?? (!isJob && trackingError);
   const crumb = { href: "#/runs", text: "Runs" };
-  if (problem) return html`<${Page} title=${id} crumb=${crumb}><${Problem} error=${problem} /><//>`;
+  if (problem) return html`<${Page} title=${id} crumb=${crumb}><${ErrorMessage} error=${problem} /><//>`;
   if (isJob ? !run : !tracked) return html`<${Page} title=${shortId(id)} crumb=${crumb}><${Loading} /><//>`;
   const tab = query.get("tab") ?? "";
   const state = run?.state ?? tracked.status;
@@ -161,8 +161,8 @@ export default function Run({ id, query }) {
     ? html`<button class="button danger" onClick=${() => stop(run)}><${Icon} name="stop" />Stop</button>`
     : html`<button class="button" onClick=${() => runAgain(run)}><${Icon} name="again" />Run again</button>`);
   return html`<${Page} title=${title} name=${name} crumb=${crumb} actions=${actions}>
-    <${Facts} run=${run} tracked=${tracked} progress=${followed?.progress ?? tracked?.progress} waits=${waits} />
-    ${waits && html`<${Why} id=${id} />`}
+    <${Summary} run=${run} tracked=${tracked} progress=${followed?.progress ?? tracked?.progress} waits=${waits} />
+    ${waits && html`<${WaitReason} id=${id} />`}
     ${!waits && live && run?.detail && html`<${Notice}>${run.detail}<//>`}
     ${run?.idle && html`<${Notice} kind="warning">Its GPUs are idle since <${Time} us=${run.idle.since_us} />, which has cost ${money(run.idle.cost_micro, run.currency)}.
       ${run.idle.stop_at_us && html` It will be stopped <${Time} us=${run.idle.stop_at_us} />.`}<//>`}
@@ -172,7 +172,7 @@ export default function Run({ id, query }) {
     <nav class="tabs" aria-label="Parts of the run">${tabs.map(([key, text]) => html`<a href=${link(`runs/${encodeURIComponent(id)}`, { tab: key })}
       aria-current=${key === tab ? "page" : undefined}>${text}${key === "files" && files.length > 0 && html` <small>${files.length}</small>`}</a>`)}</nav>
     <div class="tab">
-      ${tab === "" && (tracked || lacks || followed?.metrics || (followed?.follows && !recorded)) && html`<${Curves} run=${id} metrics=${metrics} live=${live} waits=${waits} />`}
+      ${tab === "" && (tracked || trackingError || followed?.metrics || (followed?.follows && !recorded)) && html`<${Curves} run=${id} metrics=${metrics} live=${live} waits=${waits} />`}
       ${tab === "log" && run && html`<${Log} run=${run} />`}
       ${tab === "files" && html`<${Files} files=${files} />`}
       ${tab === "details" && html`<${Details} run=${run} tracked=${tracked} />`}

@@ -1,32 +1,32 @@
 // Releases that wait for the consent of a second person.
 
 import { html } from "../vendor/preact-htm.js";
-import { quoted, send } from "../lib/api.js";
-import { askFirst } from "./ask.js";
+import { encodeSegment, send } from "../lib/api.js";
+import { confirmAction } from "./dialog.js";
 import { Time } from "./basics.js";
 import { Status } from "./icons.js";
 
 /** @import { Approval } from "../lib/types.js" */
 
-/** @param {Approval} approval @param {string | undefined} why @param {boolean} agrees @param {() => void} then */
-function decide(approval, why, agrees, then) {
+/** @param {Approval} approval @param {string | undefined} why @param {boolean} agrees @param {() => void} onChange */
+function decide(approval, why, agrees, onChange) {
   const name = `${approval.model} v${approval.version}`;
-  askFirst({
+  confirmAction({
     title: agrees ? `Approve ${name}?` : `Deny ${name}?`, danger: !agrees, button: agrees ? "Approve" : "Deny",
     text: html`<p>${approval.user} wants to serve it: ${why ?? "no reason given"}.</p><ul>${approval.needed_for.map((one) => html`<li>${one}</li>`)}</ul>`,
     reason: "Reason (optional)", done: `${name} is ${agrees ? "approved" : "denied"}`,
     run: async (reason) => {
-      await send("POST", `approvals/${quoted(approval.model)}/${approval.version}`, { agrees, digest: approval.digest, ...(reason && { reason }) });
-      then();
+      await send("POST", `approvals/${encodeSegment(approval.model)}/${approval.version}`, { agrees, digest: approval.digest, ...(reason && { reason }) });
+      onChange();
     },
   });
 }
 
 /**
- * @param {{approvals: Approval[], releases: {model: string, version: number, reason?: string}[], then: () => void}} props
+ * @param {{approvals: Approval[], releases: {model: string, version: number, reason?: string}[], onChange: () => void}} props
  *   `releases`: say why they were requested
  */
-export function Approvals({ approvals, releases, then }) {
+export function Approvals({ approvals, releases, onChange }) {
   const why = new Map(releases.map((one) => [`${one.model}/${one.version}`, one.reason]));
   return html`<ul class="approvals">${approvals.map((one) => {
     const reason = why.get(`${one.model}/${one.version}`);
@@ -36,7 +36,7 @@ export function Approvals({ approvals, releases, then }) {
       <p class="muted">${one.needed_for.join("; ")}</p></div>
     ${one.state === "awaited"
       ? html`<span class="muted">expires <${Time} us=${one.expires_us} /></span>
-        <button class="button" onClick=${() => decide(one, reason, false, then)}>Deny</button><button class="button main" onClick=${() => decide(one, reason, true, then)}>Approve</button>`
+        <button class="button" onClick=${() => decide(one, reason, false, onChange)}>Deny</button><button class="button main" onClick=${() => decide(one, reason, true, onChange)}>Approve</button>`
       : html`<span class="muted">${one.state}${one.by && ` by ${one.by}`}</span>`}</li>`;
   })}</ul>`;
 }

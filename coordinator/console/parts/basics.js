@@ -24,7 +24,7 @@ export function Page({ title, crumb, actions, children, name }) {
 }
 
 /** What the server refused, why, and what to do next, in its own words. @param {{error: any}} props */
-export function Problem({ error }) {
+export function ErrorMessage({ error }) {
   if (!error) return null;
   return html`<div class="message error" role="alert"><${Icon} name="alert" /><div>
     <p>${error.message}</p>
@@ -35,7 +35,7 @@ export function Problem({ error }) {
 
 /** Says that something is on its way, but only to those who have to wait for it. @param {{error?: any}} props */
 export function Loading({ error }) {
-  return error ? html`<${Problem} error=${error} />` : html`<p class="loading">Loading …</p>`;
+  return error ? html`<${ErrorMessage} error=${error} />` : html`<p class="loading">Loading …</p>`;
 }
 
 /** @param {{children?: any, kind?: string}} props */
@@ -72,7 +72,7 @@ export function Empty({ title, children, command, small }) {
  *
  * @param {{label: string, value: string, options: [string, string][], choose: (value: string) => void}} props
  */
-export function Choice({ label, value, options, choose }) {
+export function SegmentedControl({ label, value, options, choose }) {
   return html`<div class="choice" role="group" aria-label=${label}>
     ${options.map(([key, text]) => html`<button type="button" aria-pressed=${key === value ? "true" : "false"} onClick=${() => choose(key)}>${text}</button>`)}
   </div>`;

@@ -2,7 +2,7 @@
 
 import { html, useEffect, useRef } from "../vendor/preact-htm.js";
 import uPlot from "../vendor/uplot.js";
-import { dash, resolved } from "../lib/colours.js";
+import { dashPattern, resolveColour } from "../lib/colours.js";
 import { clock, duration, number } from "../lib/format.js";
 import { smooth } from "../lib/series.js";
 import { useTheme } from "../lib/settings.js";
@@ -15,10 +15,10 @@ import { useTheme } from "../lib/settings.js";
  */
 
 /** Up to this number of curves, the values as they were logged are drawn behind the smoothed ones. */
-const MOST_FAINT = 4;
+const MAX_RAW_CURVES = 4;
 
 /** @param {string} colour  as `rgb(1, 2, 3)` */
-const seeThrough = (colour) => colour.replace(/^rgb\((.*)\)$/, "rgba($1, 0.3)");
+const translucent = (colour) => colour.replace(/^rgb\((.*)\)$/, "rgba($1, 0.3)");
 
 /** Text of a position on the x axis. @param {View["by"]} by @param {number} x */
 const position = (by, x) => (by === "step" ? `step ${x}` : by === "time" ? clock(x * 1e6) : duration(x * 1e6));
@@ -27,13 +27,13 @@ const position = (by, x) => (by === "step" ? `step ${x}` : by === "time" ? clock
 const positive = (ys) => ys.map((y) => (y !== null && y > 0 ? y : null));
 
 /** Points of a curve for which the smoothing is as chosen. */
-const USUAL_POINTS = 200;
+const REFERENCE_POINTS = 200;
 
 /** Longer curves are smoothed over more points, and short ones hardly, so that all look equally smooth. @param {number} smoothing @param {number} points */
-const weight = (smoothing, points) => smoothing ** (USUAL_POINTS / Math.max(1, points));
+const weight = (smoothing, points) => smoothing ** (REFERENCE_POINTS / Math.max(1, points));
 
 /** @param {Line[]} lines @param {View} view */
-function table(lines, { log, smoothing }) {
+function chartData(lines, { log, smoothing }) {
   const drawn = lines.flatMap(({ curve: { xs, ys } }) => {
     const raw = log ? positive(ys) : ys;
     return smoothing ? [[xs, raw], [xs, smooth(raw, weight(smoothing, raw.length))]] : [[xs, raw]];
@@ -56,7 +56,7 @@ function isolated(chart, series) {
 function markNonFinite(chart, lines) {
   const { ctx, bbox, scales } = chart;
   ctx.save();
-  ctx.fillStyle = resolved("warn");
+  ctx.fillStyle = resolveColour("warn");
   ctx.globalAlpha = 0.15;
   ctx.beginPath();
   for (const x of lines.flatMap(({ curve }) => [...curve.nonFinite?.keys() ?? []])) {
@@ -80,14 +80,14 @@ function nonFiniteNote(lines, by) {
  *   `chosen`: label of the curve at which the reader points elsewhere. `current`: the lines with their newest values
  */
 function options({ lines, view, height, width, readout, chosen, current }) {
-  const [muted, line] = [resolved("muted"), resolved("line")];
+  const [muted, line] = [resolveColour("muted"), resolveColour("line")];
   const each = view.smoothing ? 2 : 1;
   const axis = { stroke: muted, font: "11px system-ui, sans-serif", grid: { stroke: line, width: 1 }, ticks: { show: false } };
   const series = lines.flatMap(({ colour, index, label }) => {
-    const stroke = resolved(colour);
-    const one = { label, stroke, width: 1.5, dash: dash(index), points: { show: false, filter: isolated, size: 4, fill: stroke } };
+    const stroke = resolveColour(colour);
+    const one = { label, stroke, width: 1.5, dash: dashPattern(index), points: { show: false, filter: isolated, size: 4, fill: stroke } };
     // Behind many curves, the values as they were logged would be a fog.
-    const faint = { ...one, width: 1, stroke: seeThrough(stroke), show: lines.length <= MOST_FAINT };
+    const faint = { ...one, width: 1, stroke: translucent(stroke), show: lines.length <= MAX_RAW_CURVES };
     return view.smoothing ? [faint, one] : [one];
   });
   /** @param {any} chart */
@@ -107,8 +107,8 @@ function options({ lines, view, height, width, readout, chosen, current }) {
       if (label && line.label !== label) return;
       const y = chart.data[(i + 1) * each]?.[idxs?.[(i + 1) * each] ?? idx];
       if (y === null || y === undefined) return;
-      const away = Math.abs(chart.valToPos(y, "y") - chart.cursor.top);
-      if (away < distance) [best, distance] = [i, away];
+      const offset = Math.abs(chart.valToPos(y, "y") - chart.cursor.top);
+      if (offset < distance) [best, distance] = [i, offset];
     });
     // The value as it was logged stands before the smoothed one.
     const own = best * each + 1;
@@ -136,15 +136,15 @@ function options({ lines, view, height, width, readout, chosen, current }) {
 
 /** @param {(number | null | undefined)[]} values @param {number} at */
 function nearest(values, at) {
-  for (let away = 0; away < 400; away++) {
-    if (values[at - away] !== undefined) return at - away;
-    if (values[at + away] !== undefined) return at + away;
+  for (let offset = 0; offset < 400; offset++) {
+    if (values[at - offset] !== undefined) return at - offset;
+    if (values[at + offset] !== undefined) return at + offset;
   }
   return at;
 }
 
 /** For people who do not see the chart. @param {string} title @param {Line[]} lines */
-function spoken(title, lines) {
+function ariaLabel(title, lines) {
   if (lines.length !== 1) return `${title}: ${lines.length} curves`;
   const { xs = [], ys = [], nonFinite } = lines[0]?.curve ?? {};
   let [low, high] = [Infinity, -Infinity];
@@ -157,17 +157,17 @@ function spoken(title, lines) {
 }
 
 /**
- * @param {{title: string, lines: Line[], view: View, height?: number, still?: string, aimed?: string,
+ * @param {{title: string, lines: Line[], view: View, height?: number, idleText?: string, aimed?: string,
  *   point?: (index?: number) => void}} props
- *   `still`: shown while the pointer is elsewhere. `aimed`: label of a curve that stands out. `point`: is told which curve is nearest to the pointer
+ *   `idleText`: shown while the pointer is elsewhere. `aimed`: label of a curve that stands out. `point`: is told which curve is nearest to the pointer
  */
-export function Chart({ title, lines, view, height = 180, still = "", aimed = "", point }) {
+export function Chart({ title, lines, view, height = 180, idleText = "", aimed = "", point }) {
   const theme = useTheme();
   const root = useRef(/** @type {HTMLElement | null} */ (null));
-  const words = useRef(/** @type {HTMLElement | null} */ (null));
+  const readoutElement = useRef(/** @type {HTMLElement | null} */ (null));
   const chart = useRef(/** @type {uPlot | null} */ (null));
-  const now = useRef({ still, aimed, point, lines });
-  now.current = { still, aimed, point, lines };
+  const latest = useRef({ idleText, aimed, point, lines });
+  latest.current = { idleText, aimed, point, lines };
   const over = useRef(false);
   const pointed = useRef(false);
   const drawn = useRef(/** @type {unknown} */ (null));
@@ -176,40 +176,40 @@ export function Chart({ title, lines, view, height = 180, still = "", aimed = ""
   // Written by hand: drawing the page again for each movement of the pointer would be slow.
   const readout = (/** @type {string} */ text, /** @type {number | undefined} */ index = undefined) => {
     over.current = Boolean(text);
-    if (words.current) words.current.textContent = text || now.current.still;
+    if (readoutElement.current) readoutElement.current.textContent = text || latest.current.idleText;
     // Charts beside this one follow its pointer, and must not choose another curve.
     const points = Boolean(text) && isUnderPointer();
-    if (points || pointed.current) now.current.point?.(points ? index : undefined);
+    if (points || pointed.current) latest.current.point?.(points ? index : undefined);
     pointed.current = points;
   };
   useEffect(() => {
     const element = /** @type {HTMLElement} */ (root.current);
     drawn.current = lines;
     const width = element.clientWidth || 300;
-    const made = new uPlot(options({ lines, view, height, width, readout, current: () => now.current.lines, chosen: () => (isUnderPointer() ? "" : now.current.aimed) }), table(lines, view), element);
-    chart.current = made;
-    const observer = new ResizeObserver(() => element.clientWidth && made.setSize({ width: element.clientWidth, height }));
+    const plot = new uPlot(options({ lines, view, height, width, readout, current: () => latest.current.lines, chosen: () => (isUnderPointer() ? "" : latest.current.aimed) }), chartData(lines, view), element);
+    chart.current = plot;
+    const observer = new ResizeObserver(() => element.clientWidth && plot.setSize({ width: element.clientWidth, height }));
     observer.observe(element);
     return () => {
       observer.disconnect();
-      made.destroy();
+      plot.destroy();
       chart.current = null;
     };
   }, [shape]);
   useEffect(() => {
-    const made = chart.current;
+    const plot = chart.current;
     // A chart that was just made has these lines already.
-    if (!made || drawn.current === lines) return;
+    if (!plot || drawn.current === lines) return;
     drawn.current = lines;
-    const { min, max } = made.scales.x;
-    const before = made.data[0];
+    const { min, max } = plot.scales.x;
+    const before = plot.data[0];
     const zoomed = typeof min === "number" && before.length > 1 && (min > before[0] || max < before.at(-1));
-    made.setData(table(lines, view));
+    plot.setData(chartData(lines, view));
     // New values must not take away the part that somebody looks at.
-    if (zoomed) made.setScale("x", { min, max });
+    if (zoomed) plot.setScale("x", { min, max });
   }, [lines]);
   useEffect(() => {
-    if (chart.current && view.smoothing) chart.current.setData(table(lines, view), false);
+    if (chart.current && view.smoothing) chart.current.setData(chartData(lines, view), false);
   }, [view.smoothing]);
   useEffect(() => {
     const index = lines.findIndex((line) => line.label === aimed);
@@ -218,13 +218,13 @@ export function Chart({ title, lines, view, height = 180, still = "", aimed = ""
   }, [aimed, lines, shape]);
   useEffect(() => {
     if (!over.current) readout("");
-  }, [still]);
+  }, [idleText]);
   // MLflow's clients log every value at step 0 by default.
   const isOneStep = view.by === "step" && lines.some(({ curve }) => curve.xs.length === 1 && curve.hasRepeats);
   const note = isOneStep ? "Values share one step. Choose Time to see all." : nonFiniteNote(lines, view.by);
   return html`<figure class="chart">
-    <figcaption><span class="cut" title=${title}>${title}</span><span class="readout" ref=${words} aria-hidden="true"></span></figcaption>
-    <div ref=${root} role="img" aria-label=${spoken(title, lines)} style=${{ minHeight: `${height}px` }}></div>
+    <figcaption><span class="cut" title=${title}>${title}</span><span class="readout" ref=${readoutElement} aria-hidden="true"></span></figcaption>
+    <div ref=${root} role="img" aria-label=${ariaLabel(title, lines)} style=${{ minHeight: `${height}px` }}></div>
     ${note && html`<p class="warn cut" title=${note}>${note}</p>`}
   </figure>`;
 }

@@ -4,20 +4,20 @@ import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact-htm
 import { useCurve, useSeen } from "../lib/curves.js";
 import { number, plural } from "../lib/format.js";
 import { useSetting } from "../lib/settings.js";
-import { Choice, Empty, Problem } from "./basics.js";
+import { SegmentedControl, Empty, ErrorMessage } from "./basics.js";
 import { Chart } from "./chart.js";
 import { Icon } from "./icons.js";
-import { Together } from "./together.js";
+import { OverlayChart } from "./overlay-chart.js";
 
 /** @import { View } from "./chart.js" */
 /** @import { MetricLatest } from "../lib/types.js" */
 
 /** Enough for every pixel of a small chart. The large view loads all that the server gives. */
-const SMALL = 1500;
-const ALL = 100_000;
+const SMALL_CHART_POINTS = 1500;
+const LARGE_CHART_POINTS = 100_000;
 
 /** @type {Record<string, string>} */
-const MACHINE = { "system/cpu_percent": "CPU, %", "system/memory_mib": "Memory, MiB" };
+const HOST_METRIC_TITLES = { "system/cpu_percent": "CPU, %", "system/memory_mib": "Memory, MiB" };
 
 /** @returns {{view: View, controls: any}} */
 export function useView() {
@@ -28,25 +28,25 @@ export function useView() {
   const controls = html`
     <label class="inline">Smoothing<input type="range" min="0" max="0.99" step="0.01" value=${smoothing}
       onInput=${(/** @type {any} */ event) => setSmoothing(Number(event.target.value))} /></label>
-    <${Choice} label="Horizontal axis" value=${by} choose=${setBy} options=${[["step", "Step"], ["relative", "Duration"], ["time", "Time"]]} />
-    <${Choice} label="Vertical axis" value=${log ? "log" : ""} choose=${(/** @type {string} */ next) => setLog(next === "log")} options=${[["", "Linear"], ["log", "Log"]]} />`;
+    <${SegmentedControl} label="Horizontal axis" value=${by} choose=${setBy} options=${[["step", "Step"], ["relative", "Duration"], ["time", "Time"]]} />
+    <${SegmentedControl} label="Vertical axis" value=${log ? "log" : ""} choose=${(/** @type {string} */ next) => setLog(next === "log")} options=${[["", "Linear"], ["log", "Log"]]} />`;
   return { view, controls };
 }
 
-/** @param {{run: string, name: string, latest: MetricLatest | undefined, view: View, colour: string, height?: number, most?: number}} props */
-function Metric({ run, name, latest, view, colour, height, most = SMALL }) {
-  const title = MACHINE[name] ?? name;
+/** @param {{run: string, name: string, latest: MetricLatest | undefined, view: View, colour: string, height?: number, maxPoints?: number}} props */
+function Metric({ run, name, latest, view, colour, height, maxPoints = SMALL_CHART_POINTS }) {
+  const title = HOST_METRIC_TITLES[name] ?? name;
   const [root, seen] = useSeen();
-  const { curve, error } = useCurve({ run, key: name, latest, by: view.by, most, seen });
+  const { curve, error } = useCurve({ run, key: name, latest, by: view.by, maxPoints, seen });
   const lines = useMemo(() => (curve ? [{ label: name, colour, index: 0, curve }] : []), [curve, colour]);
   return html`<div ref=${root} class="metric">
-    ${curve ? html`<${Chart} title=${title} lines=${lines} view=${view} height=${height} still=${latest && number(latest.value)} />`
-      : error ? html`<${Problem} error=${error} />` : html`<figure class="chart wait"><figcaption>${title}</figcaption></figure>`}
+    ${curve ? html`<${Chart} title=${title} lines=${lines} view=${view} height=${height} idleText=${latest && number(latest.value)} />`
+      : error ? html`<${ErrorMessage} error=${error} />` : html`<figure class="chart wait"><figcaption>${title}</figcaption></figure>`}
   </div>`;
 }
 
 /** @param {{run: string, name: string, latest: MetricLatest | undefined, close: () => void}} props */
-function Large({ run, name, latest, close }) {
+function EnlargedChart({ run, name, latest, close }) {
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const { view, controls } = useView();
   useEffect(() => dialog.current?.showModal(), []);
@@ -55,21 +55,21 @@ function Large({ run, name, latest, close }) {
       <div class="section-head"><h2>${name}</h2><span class="muted">${plural(latest?.count ?? 0, "value")}</span>
         <div class="actions wrap">${controls}
           <button class="button quiet square" aria-label="Close" onClick=${() => dialog.current?.close()}><${Icon} name="close" /></button></div></div>
-      <${Metric} run=${run} name=${name} latest=${latest} view=${view} colour="c0" height=${Math.min(560, innerHeight - 220)} most=${ALL} />
+      <${Metric} run=${run} name=${name} latest=${latest} view=${view} colour="c0" height=${Math.min(560, innerHeight - 220)} maxPoints=${LARGE_CHART_POINTS} />
       <p class="muted">Drag over a part to see it larger. Double-click to see everything.</p>
     </div>
   </dialog>`;
 }
 
 /** Up to this number, charts need no headings. */
-const FEW = 12;
+const MAX_UNGROUPED_CHARTS = 12;
 
 /** How a model does comes before how it got there. @param {string} key */
 const rank = (key) => (/val|test|eval|acc|f1|auc/i.test(key) ? 0 : /loss/i.test(key) ? 1 : 2);
 
 /** @param {string[]} keys @returns {[string, string[]][]} */
-export function grouped(keys) {
-  const few = keys.filter((key) => !key.startsWith("system/")).length <= FEW;
+export function groupMetrics(keys) {
+  const few = keys.filter((key) => !key.startsWith("system/")).length <= MAX_UNGROUPED_CHARTS;
   /** @type {Map<string, string[]>} */
   const groups = new Map();
   for (const key of [...keys].sort((a, b) => rank(a) - rank(b) || a.localeCompare(b))) {
@@ -83,16 +83,16 @@ export function grouped(keys) {
 }
 
 /** As agents name what they measure: `system/gpu_3_power_usage_watts`, with `member_1/` for a distributed run. */
-const OF_DEVICE = /^system\/(?:member_(\d+)\/)?gpu_(\d+)_(.+)$/;
+const GPU_METRIC = /^system\/(?:member_(\d+)\/)?gpu_(\d+)_(.+)$/;
 /** @type {Record<string, string>} */
-const QUANTITIES = { utilization_percentage: "GPU utilization, %", memory_usage_megabytes: "GPU memory, MB", power_usage_watts: "GPU power, W" };
+const GPU_METRIC_TITLES = { utilization_percentage: "GPU utilization, %", memory_usage_megabytes: "GPU memory, MB", power_usage_watts: "GPU power, W" };
 
 /** A chart for each quantity, with a curve for each device. @param {{run: string, metrics: Record<string, MetricLatest>, view: View}} props */
 function Devices({ run, metrics, view }) {
-  /** @type {Map<string, import("./together.js").Entry[]>} */
+  /** @type {Map<string, import("./overlay-chart.js").Entry[]>} */
   const charts = new Map();
   for (const [key, latest] of Object.entries(metrics).sort(([a], [b]) => a.localeCompare(b, undefined, { numeric: true }))) {
-    const [, member, device, quantity = ""] = OF_DEVICE.exec(key) ?? [];
+    const [, member, device, quantity = ""] = GPU_METRIC.exec(key) ?? [];
     if (!device) continue;
     const entries = charts.get(quantity) ?? [];
     const label = `${member ? `member ${member} ` : ""}GPU ${device}`;
@@ -100,7 +100,7 @@ function Devices({ run, metrics, view }) {
     entries.push({ id: key, run, key, label, index: entries.length, state: String(Math.floor(Math.log2(latest.count + 1) * 4)) });
     charts.set(quantity, entries);
   }
-  return [...charts].map(([quantity, entries]) => html`<${Together} key=${quantity} title=${QUANTITIES[quantity] ?? quantity.replaceAll("_", " ")} entries=${entries} view=${view} height=${180} />`);
+  return [...charts].map(([quantity, entries]) => html`<${OverlayChart} key=${quantity} title=${GPU_METRIC_TITLES[quantity] ?? quantity.replaceAll("_", " ")} entries=${entries} view=${view} height=${180} />`);
 }
 
 /** @param {{run: string, metrics: Record<string, MetricLatest>, live: boolean, waits?: boolean}} props */
@@ -116,9 +116,9 @@ export function Curves({ run, metrics, live, waits }) {
   }
   // A single value is no curve. It is shown as the number that it is.
   const single = keys.filter((key) => metrics[key]?.count === 1).sort();
-  const found = keys.filter((key) => !single.includes(key) && !OF_DEVICE.test(key) && key.toLowerCase().includes(text.toLowerCase()));
-  const groups = grouped(found);
-  if (!groups.some(([group]) => group === "system") && keys.some((key) => OF_DEVICE.test(key))) groups.push(["system", []]);
+  const found = keys.filter((key) => !single.includes(key) && !GPU_METRIC.test(key) && key.toLowerCase().includes(text.toLowerCase()));
+  const groups = groupMetrics(found);
+  if (!groups.some(([group]) => group === "system") && keys.some((key) => GPU_METRIC.test(key))) groups.push(["system", []]);
   let index = 0;
   return html`
     <div class="toolbar curves-bar">
@@ -134,5 +134,5 @@ export function Curves({ run, metrics, live, waits }) {
         <button class="button quiet square enlarge" title="Enlarge" aria-label="Enlarge ${name}" onClick=${() => setLarge(name)}><${Icon} name="wide" /></button>
       </div>`)}</div>
     </section>`)}
-    ${large && html`<${Large} run=${run} name=${large} latest=${metrics[large]} close=${() => setLarge("")} />`}`;
+    ${large && html`<${EnlargedChart} run=${run} name=${large} latest=${metrics[large]} close=${() => setLarge("")} />`}`;
 }

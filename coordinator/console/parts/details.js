@@ -8,7 +8,7 @@ import { Status } from "./icons.js";
 /** @import { RunView, TrackedRun } from "../lib/types.js" */
 
 /** As a shell would need it. @param {string[]} command */
-const typed = (command) => command.map((part) => (/^[\w@%+=:,./-]+$/.test(part) ? part : `'${part.replaceAll("'", "'\\''")}'`)).join(" ");
+const shellQuote = (command) => command.map((part) => (/^[\w@%+=:,./-]+$/.test(part) ? part : `'${part.replaceAll("'", "'\\''")}'`)).join(" ");
 
 /** @param {{title: string, values: Record<string, unknown>}} props */
 function Pairs({ title, values }) {
@@ -22,7 +22,7 @@ function Pairs({ title, values }) {
 export function Details({ run, tracked }) {
   const spec = run?.spec;
   return html`
-    ${spec && html`<section><h2>Command</h2><${Command}>${typed(spec.command)}<//></section>`}
+    ${spec && html`<section><h2>Command</h2><${Command}>${shellQuote(spec.command)}<//></section>`}
     <div class="halves">
       ${!run && html`<${Pairs} title="Run" values=${{ id: tracked?.run, parent: tracked?.parent }} />`}
       <${Pairs} title="Params" values=${{ ...run?.element?.parameters, ...tracked?.params }} />

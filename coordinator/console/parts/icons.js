@@ -29,7 +29,7 @@ export function Icon({ name }) {
   return html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d=${PATHS[name]} /></svg>`;
 }
 
-export function Mark() {
+export function Logo() {
   return html`<svg viewBox="0 0 16 16" aria-hidden="true"><rect width="16" height="16" rx="4" fill="var(--accent)" />
     <path d="M4 11V7.5M8 11V4.5M12 11V6" stroke="var(--on-accent)" stroke-width="2" stroke-linecap="round" /></svg>`;
 }
@@ -57,10 +57,10 @@ const SHAPES = {
 /** @param {{state: string, label?: any, only?: boolean}} props  `only` shows no text, which is then read out */
 export function Status({ state, label, only }) {
   const kind = KINDS[state] ?? "ended";
-  const words = label ?? state.replaceAll("-", " ");
+  const text = label ?? state.replaceAll("-", " ");
   const shape = kind === "running"
     ? html`<path d=${RING} opacity=".25" /><path class="turn" d="M8 2a6 6 0 0 1 6 6" />`
     : html`<path d=${SHAPES[kind]} />`;
-  return html`<span class="status ${kind}" title=${only ? words : undefined}>
-    <svg viewBox="0 0 16 16" aria-hidden="true">${shape}</svg><span class=${only ? "unseen" : ""}>${words}</span></span>`;
+  return html`<span class="status ${kind}" title=${only ? text : undefined}>
+    <svg viewBox="0 0 16 16" aria-hidden="true">${shape}</svg><span class=${only ? "visually-hidden" : ""}>${text}</span></span>`;
 }

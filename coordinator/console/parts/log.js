@@ -2,17 +2,17 @@
 // that a log of any length costs the same.
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
-import { address, quoted } from "../lib/api.js";
-import { stream } from "../lib/live.js";
-import { Problem } from "./basics.js";
+import { apiUrl, encodeSegment } from "../lib/api.js";
+import { stream } from "../lib/polling.js";
+import { ErrorMessage } from "./basics.js";
 
 /** @import { RunView } from "../lib/types.js" */
 
-const KEPT_PIECES = 400;
-const PIECE = 16_384;
+const MAX_CHUNKS = 400;
+const CHUNK_LENGTH = 16_384;
 
 /** Colours and movements of the cursor are for terminals. @param {string} text */
-export function readable(text) {
+export function stripAnsi(text) {
   return text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]/g, "").replace(/[^\n\r]*\r(?!\n)(?=[^\n])/g, "");
 }
 
@@ -25,34 +25,34 @@ export function Log({ run }) {
   const [empty, setEmpty] = useState(true);
   const box = useRef(/** @type {HTMLElement | null} */ (null));
   const members = run.attempts.at(-1)?.members.length ?? 1;
-  const wanted = { attempt: attempt || undefined, member: member || undefined };
+  const params = { attempt: attempt || undefined, member: member || undefined };
   useEffect(() => {
     const stop = new AbortController();
     const element = /** @type {HTMLElement} */ (box.current);
     element.textContent = "";
     setEmpty(true);
     setError(undefined);
-    let waiting = "";
+    let buffered = "";
     /** @type {number | undefined} */
-    let frame;
+    let timer;
     const flush = () => {
-      frame = undefined;
+      timer = undefined;
       const atEnd = element.scrollHeight - element.scrollTop - element.clientHeight < 40;
       // Only what can still be seen is put into the page.
-      const text = readable(waiting.slice(-KEPT_PIECES * PIECE));
-      waiting = "";
-      for (let at = 0; at < text.length; at += PIECE) element.append(text.slice(at, at + PIECE));
-      while (element.childNodes.length > KEPT_PIECES) element.firstChild?.remove();
+      const text = stripAnsi(buffered.slice(-MAX_CHUNKS * CHUNK_LENGTH));
+      buffered = "";
+      for (let at = 0; at < text.length; at += CHUNK_LENGTH) element.append(text.slice(at, at + CHUNK_LENGTH));
+      while (element.childNodes.length > MAX_CHUNKS) element.firstChild?.remove();
       if (atEnd) element.scrollTop = element.scrollHeight;
       setEmpty(false);
     };
-    stream(address(`runs/${quoted(run.id)}/logs`, { ...wanted, follow: !run.ended_us }), stop.signal, (text) => {
-      waiting += text;
-      if (waiting) frame ??= setTimeout(flush, 60);
+    stream(apiUrl(`runs/${encodeSegment(run.id)}/logs`, { ...params, follow: !run.ended_us }), stop.signal, (text) => {
+      buffered += text;
+      if (buffered) timer ??= setTimeout(flush, 60);
     }).catch((problem) => stop.signal.aborted || setError(problem));
     return () => {
       stop.abort();
-      clearTimeout(frame);
+      clearTimeout(timer);
     };
   }, [run.id, attempt, member, run.attempts.length]);
   const select = (/** @type {string} */ label, /** @type {number} */ value, /** @type {(next: number) => void} */ set, /** @type {[number, string][]} */ options) =>
@@ -63,7 +63,7 @@ export function Log({ run }) {
       ${attempts.length > 1 && select("Attempt", attempt, setAttempt, [[0, "Last attempt"], ...attempts.map((one) => /** @type {[number, string]} */ ([one, `Attempt ${one}`]))])}
       ${members > 1 && select("Member", member, setMember, Array.from({ length: members }, (_, rank) => [rank, `Member ${rank}`]))}
     </div>`}
-    <${Problem} error=${error} />
+    <${ErrorMessage} error=${error} />
     ${empty && !error && html`<p class="muted log-empty">${run.ended_us ? "The program has written nothing." : "Nothing written yet."}</p>`}
     <pre class="log" ref=${box} tabindex="0" aria-label="Log" hidden=${empty}></pre>`;
 }

@@ -3,7 +3,7 @@
 import { Component, html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { directionOf } from "../lib/direction.js";
 import { duration, gpus, money, number, plain, shortId } from "../lib/format.js";
-import { link, refine } from "../lib/route.js";
+import { link, updateQuery } from "../lib/route.js";
 import { valueOf } from "../lib/rows.js";
 import { read } from "../lib/settings.js";
 import { Time } from "./basics.js";
@@ -21,18 +21,18 @@ export const durationOf = (one) => {
   return us ? duration(us) : "";
 };
 
-/** @typedef {{one: Row, columns: string[], is: boolean, tick: (id: string, range: boolean) => void, text: string}} LineProps */
+/** @typedef {{one: Row, columns: string[], isSelected: boolean, select: (id: string, range: boolean) => void, text: string}} LineProps */
 
-class Line extends Component {
+class RunRow extends Component {
   /** @param {any} next */
   shouldComponentUpdate(next) {
-    return next.text !== this.props.text || next.is !== this.props.is || next.columns !== this.props.columns;
+    return next.text !== this.props.text || next.isSelected !== this.props.isSelected || next.columns !== this.props.columns;
   }
   render() {
-    const { one, columns, is, tick } = /** @type {LineProps} */ (this.props);
-    return html`<tr aria-selected=${is ? "true" : undefined}>
-      <td class="tick"><input type="checkbox" checked=${is} aria-label="Tick ${one.id}"
-        onClick=${(/** @type {MouseEvent} */ event) => tick(one.id, event.shiftKey)} /></td>
+    const { one, columns, isSelected, select } = /** @type {LineProps} */ (this.props);
+    return html`<tr aria-selected=${isSelected ? "true" : undefined}>
+      <td class="tick"><input type="checkbox" checked=${isSelected} aria-label="Tick ${one.id}"
+        onClick=${(/** @type {MouseEvent} */ event) => select(one.id, event.shiftKey)} /></td>
       <td class="name"><div>
         <${Status} state=${one.state} only label=${one.detail ? `${one.state}: ${one.detail}` : one.state} />
         <a class="cut" href=${link(`runs/${encodeURIComponent(one.id)}`)}>${one.name}</a>
@@ -44,7 +44,7 @@ class Line extends Component {
         title=${plain(valueOf(one, column))}>${(column.startsWith("metrics.") ? number : plain)(valueOf(one, column))}</td>`)}
       <td class="user" data-label="user"><span class="cut">${one.user}</span></td>
       <td class="right" data-label="GPUs">${one.gpus === undefined ? "" : gpus(one.gpus * 1000)}</td>
-      <td class="right nowrap" data-label="took">${durationOf(one)}</td>
+      <td class="right nowrap" data-label="duration">${durationOf(one)}</td>
       <td class="right nowrap" data-label="cost">${one.costMicro ? money(one.costMicro, one.currency ?? "USD") : ""}</td>
       <td class="right" data-label="created"><${Time} us=${one.createdUs} /></td>
     </tr>`;
@@ -52,53 +52,53 @@ class Line extends Component {
 }
 
 /** @param {{name: string, id: string, column: string, down: boolean, right?: boolean}} props */
-function Head({ name, id, column, down, right }) {
-  const is = column === id;
-  // Larger first for what is better when larger; a second click turns the order round, a third ends it.
+function SortHeader({ name, id, column, down, right }) {
+  const isSorted = column === id;
+  // Larger first for what isSelected better when larger; a second click turns the order round, a third ends it.
   const first = id.startsWith("metrics.") && directionOf(id.slice("metrics.".length), read("directions")) === "lower" ? "" : " desc";
-  const now = is ? (down ? " desc" : "") : undefined;
+  const now = isSorted ? (down ? " desc" : "") : undefined;
   const next = now === undefined ? `${id}${first}` : now === first ? `${id}${first ? "" : " desc"}` : undefined;
-  return html`<th scope="col" class=${right ? "right" : ""} aria-sort=${is ? (down ? "descending" : "ascending") : undefined}>
-    <button type="button" title=${id} onClick=${() => refine({ sort: next })}>${name}${is ? (down ? " ↓" : " ↑") : ""}</button></th>`;
+  return html`<th scope="col" class=${right ? "right" : ""} aria-sort=${isSorted ? (down ? "descending" : "ascending") : undefined}>
+    <button type="button" title=${id} onClick=${() => updateQuery({ sort: next })}>${name}${isSorted ? (down ? " ↓" : " ↑") : ""}</button></th>`;
 }
 
 /**
- * @param {{rows: Row[], columns: string[], ticked: string[], tick: (ids: string[]) => void, column: string,
+ * @param {{rows: Row[], columns: string[], selected: string[], select: (ids: string[]) => void, column: string,
  *   down: boolean, dim: boolean}} props
  */
-export function RunsTable({ rows, columns, ticked, tick, column, down, dim }) {
+export function RunsTable({ rows, columns, selected, select, column, down, dim }) {
   const [first, setFirst] = useState(FIRST_ROWS);
   useEffect(() => {
     const painted = setTimeout(() => setFirst(Infinity), 50);
     return () => clearTimeout(painted);
   }, []);
   const last = useRef("");
-  const now = useRef({ rows, ticked });
-  now.current = { rows, ticked };
+  const now = useRef({ rows, selected });
+  now.current = { rows, selected };
   const one = useRef((/** @type {string} */ id, /** @type {boolean} */ range) => {
-    const { rows: all, ticked: before } = now.current;
+    const { rows: all, selected: before } = now.current;
     const ids = all.map((each) => each.id);
     const [from, to] = [ids.indexOf(last.current), ids.indexOf(id)].sort((a, b) => a - b);
     const adds = !before.includes(id);
-    const meant = range && from !== undefined && from >= 0 ? ids.slice(from, /** @type {number} */ (to) + 1) : [id];
+    const affected = range && from !== undefined && from >= 0 ? ids.slice(from, /** @type {number} */ (to) + 1) : [id];
     last.current = id;
-    const rest = before.filter((each) => !meant.includes(each));
-    tick(adds ? [...rest, ...meant] : rest);
+    const rest = before.filter((each) => !affected.includes(each));
+    select(adds ? [...rest, ...affected] : rest);
   });
-  const all = rows.length > 0 && rows.every((each) => ticked.includes(each.id));
+  const all = rows.length > 0 && rows.every((each) => selected.includes(each.id));
   const head = { column, down };
   return html`<div class="scroll ${dim ? "dim" : ""}"><table class="rows runs">
     <thead><tr>
-      <th class="tick"><input type="checkbox" aria-label="Tick all" checked=${all} onClick=${() => tick(all ? [] : rows.map((each) => each.id))} /></th>
-      <${Head} name="Run" id="name" ...${head} />
-      ${columns.map((id) => html`<${Head} key=${id} name=${id.replace(/^\w+\./, "")} id=${id} right ...${head} />`)}
-      <${Head} name="User" id="user" ...${head} />
-      <${Head} name="GPUs" id="gpus" right ...${head} />
-      <${Head} name="Duration" id="duration" right ...${head} />
-      <${Head} name="Cost" id="costMicro" right ...${head} />
-      <${Head} name="Created" id="createdUs" right ...${head} />
+      <th class="tick"><input type="checkbox" aria-label="Tick all" checked=${all} onClick=${() => select(all ? [] : rows.map((each) => each.id))} /></th>
+      <${SortHeader} name="Run" id="name" ...${head} />
+      ${columns.map((id) => html`<${SortHeader} key=${id} name=${id.replace(/^\w+\./, "")} id=${id} right ...${head} />`)}
+      <${SortHeader} name="User" id="user" ...${head} />
+      <${SortHeader} name="GPUs" id="gpus" right ...${head} />
+      <${SortHeader} name="Duration" id="duration" right ...${head} />
+      <${SortHeader} name="Cost" id="costMicro" right ...${head} />
+      <${SortHeader} name="Created" id="createdUs" right ...${head} />
     </tr></thead>
-    <tbody>${rows.slice(0, first).map((each) => html`<${Line} key=${each.id} one=${each} columns=${columns} is=${ticked.includes(each.id)} tick=${one.current}
+    <tbody>${rows.slice(0, first).map((each) => html`<${RunRow} key=${each.id} one=${each} columns=${columns} isSelected=${selected.includes(each.id)} select=${one.current}
       text=${JSON.stringify([each, durationOf(each), Math.floor((Date.now() / 1000 - each.createdUs / 1e6) / 60)])} />`)}</tbody>
   </table></div>`;
 }

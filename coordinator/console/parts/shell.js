@@ -4,23 +4,23 @@ import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { get, send } from "../lib/api.js";
 import { useRoute } from "../lib/route.js";
 import { switchTheme, useTheme } from "../lib/settings.js";
-import { Asking } from "./ask.js";
-import { Problem } from "./basics.js";
-import { Icon, Mark } from "./icons.js";
+import { DialogHost } from "./dialog.js";
+import { ErrorMessage } from "./basics.js";
+import { Icon, Logo } from "./icons.js";
 
 /** @import { Whoami } from "../lib/types.js" */
 
-const PLACES = [["runs", "Runs"], ["cluster", "Cluster"], ["models", "Models"], ["costs", "Costs"], ["teams", "Teams"]];
+const NAV_ITEMS = [["runs", "Runs"], ["cluster", "Cluster"], ["models", "Models"], ["costs", "Costs"], ["teams", "Teams"]];
 
 /** Keyboard shortcuts: `g`, then one of these letters (`n` for nodes). @type {Record<string, string>} */
-const LETTERS = { r: "runs", n: "cluster", m: "models", c: "costs", t: "teams" };
+const SHORTCUTS = { r: "runs", n: "cluster", m: "models", c: "costs", t: "teams" };
 
 /** @param {string} place */
-const keyOf = (place) => Object.keys(LETTERS).find((letter) => LETTERS[letter] === place);
+const keyOf = (place) => Object.keys(SHORTCUTS).find((letter) => SHORTCUTS[letter] === place);
 
-function useKeys() {
+function useShortcuts() {
   useEffect(() => {
-    let went = 0;
+    let prefixPressedAt = 0;
     const pressed = (/** @type {KeyboardEvent} */ event) => {
       const target = /** @type {HTMLElement} */ (event.target);
       if (event.ctrlKey || event.metaKey || event.altKey || target.matches("input, textarea, select")) return;
@@ -28,8 +28,8 @@ function useKeys() {
         const search = /** @type {HTMLElement | null} */ (document.querySelector("main input[type=search]"));
         if (search) event.preventDefault();
         search?.focus();
-      } else if (event.key === "g") went = event.timeStamp;
-      else if (event.timeStamp - went < 1200 && LETTERS[event.key]) location.hash = `#/${LETTERS[event.key]}`;
+      } else if (event.key === "g") prefixPressedAt = event.timeStamp;
+      else if (event.timeStamp - prefixPressedAt < 1200 && SHORTCUTS[event.key]) location.hash = `#/${SHORTCUTS[event.key]}`;
     };
     addEventListener("keydown", pressed);
     return () => removeEventListener("keydown", pressed);
@@ -37,11 +37,11 @@ function useKeys() {
 }
 
 /** @param {{whoami: Whoami, leave: () => void, children?: any}} props */
-export function Frame({ whoami, leave, children }) {
+export function Layout({ whoami, leave, children }) {
   const { page, id } = useRoute();
   const theme = useTheme();
   const main = useRef(/** @type {HTMLElement | null} */ (null));
-  useKeys();
+  useShortcuts();
   useEffect(() => {
     if (main.current) main.current.scrollTop = 0;
   }, [page, id]);
@@ -54,9 +54,9 @@ export function Frame({ whoami, leave, children }) {
         event.preventDefault();
         main.current?.focus();
       }}>Skip to the page</a>
-      <a class="brand" href="#/runs"><${Mark} />platform</a>
+      <a class="brand" href="#/runs"><${Logo} />platform</a>
       <nav aria-label="Pages">
-        ${PLACES.map(([place, name]) => html`<a href="#/${place}" aria-current=${place === current ? "page" : undefined} title=${`${name} (g ${keyOf(place ?? "")})`}>
+        ${NAV_ITEMS.map(([place, name]) => html`<a href="#/${place}" aria-current=${place === current ? "page" : undefined} title=${`${name} (g ${keyOf(place ?? "")})`}>
           <${Icon} name=${place} />${name}</a>`)}
       </nav>
       <div class="foot">
@@ -66,13 +66,13 @@ export function Frame({ whoami, leave, children }) {
       </div>
     </header>
     <main id="main" ref=${main} tabindex="-1">${children}</main>
-    <${Asking} />
+    <${DialogHost} />
   </div>`;
 }
 
 /** @param {{enter: (who: Whoami) => void, error?: any}} props */
-export function Login({ enter, error: before }) {
-  const [error, setError] = useState(before);
+export function Login({ enter, error: initialError }) {
+  const [error, setError] = useState(initialError);
   const [busy, setBusy] = useState(false);
   // Where a sign-on begins: undefined until the server has answered, null if it has no provider.
   const [start, setStart] = useState(/** @type {string | null | undefined} */ (undefined));
@@ -95,13 +95,13 @@ export function Login({ enter, error: before }) {
   };
   if (start === undefined) return null;
   return html`<main class="login">
-    <h1 class="brand"><${Mark} />platform</h1>
+    <h1 class="brand"><${Logo} />platform</h1>
     <form onSubmit=${submit}>
       ${start && html`<a class="button main" ref=${link} href="${start}?${new URLSearchParams({ page: location.hash.slice(1) })}">Continue with your company account</a>
         <p class="hint">or</p>`}
       <input type="password" ref=${field} name="token" aria-label="Access token" placeholder="Access token" autocomplete="current-password" required />
       <button class="button ${start ? "" : "main"}" disabled=${busy}>Sign in</button>
-      <${Problem} error=${error} />
+      <${ErrorMessage} error=${error} />
     </form>
     <p class="hint"><code>platform open</code> signs you in without a token.</p>
   </main>`;

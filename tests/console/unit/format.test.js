@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ago, bytes, distinguishing, duration, money, number, plain } from "../../../coordinator/console/lib/format.js";
+import { ago, bytes, distinctFormatter, duration, money, number, plain } from "../../../coordinator/console/lib/format.js";
 
 test("durations have two units at most", () => {
   const cases = [[0, "0ms"], [250_000, "250ms"], [4_200_000, "4.2s"], [59.6e6, "1m"], [192e6, "3m 12s"], [7200e6, "2h"], [187_200e6, "2d 4h"], [86_405e6, "1d"]];
@@ -34,5 +34,5 @@ test("values and sizes", () => {
 
 test("compared metrics get the digits that tell them apart", () => {
   const values = [0.912341, 0.912349, "NaN", undefined];
-  assert.deepEqual(values.map(distinguishing(values)), ["0.91234", "0.91235", "NaN", ""]);
+  assert.deepEqual(values.map(distinctFormatter(values)), ["0.91234", "0.91235", "NaN", ""]);
 });

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { condition, troubles } from "../../../coordinator/console/lib/devices.js";
-import { pictureType, separated } from "../../../coordinator/console/lib/files.js";
-import { matrix, months, spreadsheet } from "../../../coordinator/console/lib/months.js";
-import { axis, marks, passes, position } from "../../../coordinator/console/lib/parallel.js";
+import { deviceState, nodeAlerts } from "../../../coordinator/console/lib/devices.js";
+import { imageType, parseDelimited } from "../../../coordinator/console/lib/files.js";
+import { costsByMonth, months, spreadsheet } from "../../../coordinator/console/lib/months.js";
+import { axis, ticks, matchesBrushes, position } from "../../../coordinator/console/lib/parallel.js";
 import { link, parse } from "../../../coordinator/console/lib/route.js";
 import { byVersion } from "../../../coordinator/console/lib/traffic.js";
 
@@ -13,18 +13,18 @@ test("axes are linear, logarithmic or made of names", () => {
   assert.equal(rate.kind, "log");
   assert.ok(Math.abs(position(rate, 0.01) - 0.5) < 1e-9);
   const names = axis("optimizer", ["sgd", "adam", undefined]);
-  assert.deepEqual(marks(names), [[0, "adam"], [1, "sgd"]]);
+  assert.deepEqual(ticks(names), [[0, "adam"], [1, "sgd"]]);
   assert.equal(position(names, undefined), undefined);
   assert.equal(position(axis("seed", [7, 7]), 7), 0.5);
   assert.equal(position(axis("metrics.acc", [0.5, "NaN", 1]), "NaN"), undefined);
   for (const seeds of [["20261224", "20261225"], ["9007199254740992", "9007199254740993"]]) {
-    assert.deepEqual(marks(axis("params.seed", seeds)), [[0, seeds[0]], [1, seeds[1]]]);
+    assert.deepEqual(ticks(axis("params.seed", seeds)), [[0, seeds[0]], [1, seeds[1]]]);
   }
 });
 
 test("a line passes if it crosses every marked part", () => {
-  assert.ok(passes([0.2, 0.9], { 1: [0.8, 1] }));
-  assert.ok(!passes([0.2, undefined], { 1: [0.8, 1] }));
+  assert.ok(matchesBrushes([0.2, 0.9], { 1: [0.8, 1] }));
+  assert.ok(!matchesBrushes([0.2, undefined], { 1: [0.8, 1] }));
 });
 
 test("months begin in UTC, the last one ends now", () => {
@@ -44,7 +44,7 @@ test("months begin in the platform's time zone", () => {
 
 test("costs are a table of groups and months, without the months before the first cost", () => {
   const group = (key, cost_micro) => ({ key, cost_micro, gpu_us: 1, runs: 1 });
-  const { months: shown, rows } = matrix(["a", "b", "c"], [{ rows: [] }, { rows: [group("nlp", 5)] }, { rows: [group("nlp", 1), group("vision", 9)] }]);
+  const { months: shown, rows } = costsByMonth(["a", "b", "c"], [{ rows: [] }, { rows: [group("nlp", 5)] }, { rows: [group("nlp", 1), group("vision", 9)] }]);
   assert.deepEqual(shown, ["b", "c"]);
   assert.deepEqual(rows.map((row) => [row.key, row.costs]), [["vision", [0, 9]], ["nlp", [5, 1]]]);
 });
@@ -55,23 +55,23 @@ test("a spreadsheet reads names as text", () => {
 });
 
 test("pictures are known by their content", () => {
-  assert.equal(pictureType(new Uint8Array([0x89, 0x50, 0x4e, 0x47])), "image/png");
-  assert.equal(pictureType(new TextEncoder().encode("RIFF....WEBP")), "image/webp");
-  assert.equal(pictureType(new TextEncoder().encode("<svg onload=alert(1)>")), undefined);
+  assert.equal(imageType(new Uint8Array([0x89, 0x50, 0x4e, 0x47])), "image/png");
+  assert.equal(imageType(new TextEncoder().encode("RIFF....WEBP")), "image/webp");
+  assert.equal(imageType(new TextEncoder().encode("<svg onload=alert(1)>")), undefined);
 });
 
 test("separated values may be quoted, with separators and lines in them", () => {
-  assert.deepEqual(separated('a,b\r\n"x,""y""\n",2\n', ",", 10), [["a", "b"], ['x,"y"\n', "2"]]);
-  assert.equal(separated("1\n2\n3", ",", 2).length, 2);
+  assert.deepEqual(parseDelimited('a,b\r\n"x,""y""\n",2\n', ",", 10), [["a", "b"], ['x,"y"\n', "2"]]);
+  assert.equal(parseDelimited("1\n2\n3", ",", 2).length, 2);
 });
 
-test("devices of a node that does not answer are ill, whatever they said last", () => {
+test("devices of a node that does not answer are unhealthy, whatever they said last", () => {
   const device = { runs: ["run-1"], utilization_percent: 80 };
-  assert.equal(condition({ state: "ready" }, device), "busy");
-  assert.equal(condition({ state: "lost" }, device), "ill");
-  assert.equal(condition({ state: "ready" }, { runs: ["run-1"], utilization_percent: 1 }), "idle");
-  assert.equal(condition({ state: "cordoned" }, { runs: [] }), "away");
-  const [first] = troubles([{ name: "a", state: "cordoned" }, { name: "b", state: "lost" }]);
+  assert.equal(deviceState({ state: "ready" }, device), "busy");
+  assert.equal(deviceState({ state: "lost" }, device), "unhealthy");
+  assert.equal(deviceState({ state: "ready" }, { runs: ["run-1"], utilization_percent: 1 }), "idle");
+  assert.equal(deviceState({ state: "cordoned" }, { runs: [] }), "unschedulable");
+  const [first] = nodeAlerts([{ name: "a", state: "cordoned" }, { name: "b", state: "lost" }]);
   assert.equal(first.node, "b");
 });
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { parse } from "../../../coordinator/console/lib/api.js";
 import { directionOf } from "../../../coordinator/console/lib/direction.js";
-import { asSearch, differing, named, row, usualColumns } from "../../../coordinator/console/lib/rows.js";
+import { asSearch, differingParams, quoteColumn, row, defaultColumns } from "../../../coordinator/console/lib/rows.js";
 
 const job = (id, submitted_us, more = {}) => ({
   id, submitted_us, user: "ana", tenant: "nlp", state: "running", cost_micro: 0, currency: "USD", spec: { name: "train", gpus: 2, nodes: 3 }, attempts: [], ...more,
@@ -18,15 +18,15 @@ test("a run and what its script recorded are one row, and the platform knows its
 test("plain words look for a name", () => {
   for (const text of ["bert", "lr=0.1", "ana's 50%", "cats in boxes"]) assert.deepEqual(asSearch(` ${text} `), { text });
   for (const where of ["metrics.loss < 1", "params.seed=7", "tags.x is null", "name like 'a%'"]) assert.deepEqual(asSearch(where), { where });
-  assert.equal(named("metrics.val_loss"), "metrics.val_loss");
-  assert.equal(named("metrics.val/loss"), "metrics.`val/loss`");
+  assert.equal(quoteColumn("metrics.val_loss"), "metrics.val_loss");
+  assert.equal(quoteColumn("metrics.val/loss"), "metrics.`val/loss`");
 });
 
 test("columns are chosen by what tells runs apart", () => {
   const metrics = { "system/cpu_percent": { value: 1 }, "train/loss": { value: 1 }, accuracy: { value: 0.9 } };
   const rows = [0.1, 0.2].map((lr, index) => row(undefined, tracked(`local-${index}`, index, { params: { lr, seed: 7 }, metrics })));
-  assert.deepEqual(differing(rows), ["lr"]);
-  assert.deepEqual(usualColumns(rows), ["params.lr", "metrics.accuracy", "metrics.train/loss"]);
+  assert.deepEqual(differingParams(rows), ["lr"]);
+  assert.deepEqual(defaultColumns(rows), ["params.lr", "metrics.accuracy", "metrics.train/loss"]);
 });
 
 test("parameters are read digit for digit, and other numbers stay numbers", () => {
@@ -37,7 +37,7 @@ test("parameters are read digit for digit, and other numbers stay numbers", () =
 
 test("close, empty and missing parameters differ", () => {
   for (const pair of [[20261224, 20261225], [null, undefined], ["", undefined], ["", null]]) {
-    assert.deepEqual(differing(pair.map((x) => row(undefined, tracked("local-a", 1, { params: { x } })))), ["x"]);
+    assert.deepEqual(differingParams(pair.map((x) => row(undefined, tracked("local-a", 1, { params: { x } })))), ["x"]);
   }
 });
 

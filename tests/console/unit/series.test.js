@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { curve, smooth, thin } from "../../../coordinator/console/lib/series.js";
+import { curve, smooth, downsample } from "../../../coordinator/console/lib/series.js";
 
 const point = (step, value, time_us = step * 1e6) => ({ step, value, time_us });
 
@@ -29,7 +29,7 @@ test("thinning keeps ends and spikes, and about as many points as asked for", ()
   const ys = xs.map((x) => Math.sin(x / 5000));
   ys[31_337] = 99;
   ys[71_000] = null;
-  const thinned = thin({ xs, ys }, 1000);
+  const thinned = downsample({ xs, ys }, 1000);
   assert.ok(thinned.xs.length <= 1001 && thinned.xs.length > 900, String(thinned.xs.length));
   assert.equal(thinned.ys[thinned.xs.indexOf(31_337)], 99);
   assert.equal(thinned.ys[thinned.xs.indexOf(71_000)], null);

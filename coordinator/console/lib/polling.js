@@ -2,24 +2,24 @@
 // less often, and so is everything on a page that is left open.
 
 import { useCallback, useLayoutEffect, useRef, useState } from "../vendor/preact-htm.js";
-import { ask, parse } from "./api.js";
+import { fetchOk, parse } from "./api.js";
 
 export const POLL_MS = 5000;
 /** Of the time, no more than this part is spent waiting for the server. */
-const BUSY_PART = 0.05;
+const MAX_DUTY_CYCLE = 0.05;
 /** Without any input for so long, nobody is taken to be there. */
-const AWAY_AFTER_MS = 5 * 60_000;
-const AWAY_POLL_MS = 60_000;
+const IDLE_AFTER_MS = 5 * 60_000;
+const IDLE_POLL_MS = 60_000;
 
 let lastInput = performance.now();
-const isAway = () => performance.now() - lastInput > AWAY_AFTER_MS;
+const isIdle = () => performance.now() - lastInput > IDLE_AFTER_MS;
 /** Tells of the first input after a while without. */
-const returns = new EventTarget();
+const activity = new EventTarget();
 for (const input of ["pointermove", "pointerdown", "keydown", "wheel"]) {
   globalThis.addEventListener?.(input, () => {
-    const wasAway = isAway();
+    const wasIdle = isIdle();
     lastInput = performance.now();
-    if (wasAway) returns.dispatchEvent(new Event("return"));
+    if (wasIdle) activity.dispatchEvent(new Event("return"));
   }, { passive: true });
 }
 
@@ -33,9 +33,9 @@ for (const input of ["pointermove", "pointerdown", "keydown", "wheel"]) {
  * @param {{every?: number}} [options]  `every: 0` loads once
  * @returns {{value: T | undefined, error: any, stale: boolean, reload: () => void}}
  */
-export function useLive(load, inputs, { every = POLL_MS } = {}) {
+export function usePolling(load, inputs, { every = POLL_MS } = {}) {
   const [state, setState] = useState(/** @type {{value?: T, error?: any, of?: string}} */ ({}));
-  const [turn, setTurn] = useState(0);
+  const [reloads, setReloads] = useState(0);
   const loading = useRef(load);
   loading.current = load;
   const key = JSON.stringify(inputs);
@@ -48,7 +48,7 @@ export function useLive(load, inputs, { every = POLL_MS } = {}) {
     const run = async () => {
       timer = undefined;
       if (document.hidden) return;
-      const began = performance.now();
+      const startedAt = performance.now();
       due = Infinity;
       try {
         const value = await loading.current(stop.signal);
@@ -56,31 +56,31 @@ export function useLive(load, inputs, { every = POLL_MS } = {}) {
       } catch (error) {
         if (!stop.signal.aborted) setState((before) => ({ value: before.of === key ? before.value : undefined, error, of: key }));
       }
-      const pause = Math.max(isAway() ? AWAY_POLL_MS : every, (performance.now() - began) / BUSY_PART);
-      due = performance.now() + pause;
-      if (every && !stop.signal.aborted) timer = setTimeout(run, pause);
+      const delay = Math.max(isIdle() ? IDLE_POLL_MS : every, (performance.now() - startedAt) / MAX_DUTY_CYCLE);
+      due = performance.now() + delay;
+      if (every && !stop.signal.aborted) timer = setTimeout(run, delay);
     };
-    const seen = () => {
+    const onVisibilityChange = () => {
       if (document.hidden || due === Infinity || (!every && due)) return;
       clearTimeout(timer);
       timer = setTimeout(run, Math.max(0, due - performance.now()));
     };
-    const returned = () => {
+    const onActive = () => {
       if (due === Infinity || !every) return;
       due = 0;
-      seen();
+      onVisibilityChange();
     };
-    document.addEventListener("visibilitychange", seen);
-    returns.addEventListener("return", returned);
+    document.addEventListener("visibilitychange", onVisibilityChange);
+    activity.addEventListener("return", onActive);
     run();
     return () => {
       stop.abort();
       clearTimeout(timer);
-      document.removeEventListener("visibilitychange", seen);
-      returns.removeEventListener("return", returned);
+      document.removeEventListener("visibilitychange", onVisibilityChange);
+      activity.removeEventListener("return", onActive);
     };
-  }, [key, every, turn]);
-  const reload = useCallback(() => setTurn((before) => before + 1), []);
+  }, [key, every, reloads]);
+  const reload = useCallback(() => setReloads((before) => before + 1), []);
   return { value: state.value, error: state.error, stale: state.of !== key, reload };
 }
 
@@ -89,16 +89,16 @@ export function useLive(load, inputs, { every = POLL_MS } = {}) {
  *
  * @param {string} url
  * @param {AbortSignal} signal
- * @param {(text: string) => void} take
+ * @param {(text: string) => void} onData
  */
-export async function stream(url, signal, take) {
-  const response = await ask(url, { signal });
+export async function stream(url, signal, onData) {
+  const response = await fetchOk(url, { signal });
   const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
   const decoder = new TextDecoder();
   for (;;) {
     const { done, value } = await reader.read();
     if (done) return;
-    take(decoder.decode(value, { stream: true }));
+    onData(decoder.decode(value, { stream: true }));
   }
 }
 
@@ -106,10 +106,10 @@ export async function stream(url, signal, take) {
  * Follows a stream of JSON lines while the page is visible, and connects again when it breaks off.
  *
  * @param {string} url
- * @param {(line: any) => boolean} take  returns whether to go on
+ * @param {(line: any) => boolean} onData  returns whether to go on
  * @returns {() => void} ends it
  */
-export function follow(url, take) {
+export function follow(url, onData) {
   let ended = false;
   let current = new AbortController();
   const connect = async () => {
@@ -119,22 +119,22 @@ export function follow(url, take) {
       await stream(url, signal, (text) => {
         const lines = (rest + text).split("\n");
         rest = lines.pop() ?? "";
-        for (const line of lines) if (line.trim() && !ended && !take(parse(line))) ended = true;
+        for (const line of lines) if (line.trim() && !ended && !onData(parse(line))) ended = true;
       });
     } catch {
       // Whatever the reason, the next attempt shows whether it is over.
     }
     if (!ended && !signal.aborted) setTimeout(() => !ended && !document.hidden && !signal.aborted && connect(), POLL_MS);
   };
-  const seen = () => {
+  const onVisibilityChange = () => {
     current.abort();
     if (!ended && !document.hidden) connect();
   };
-  document.addEventListener("visibilitychange", seen);
+  document.addEventListener("visibilitychange", onVisibilityChange);
   connect();
   return () => {
     ended = true;
     current.abort();
-    document.removeEventListener("visibilitychange", seen);
+    document.removeEventListener("visibilitychange", onVisibilityChange);
   };
 }

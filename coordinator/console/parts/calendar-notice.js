@@ -12,7 +12,7 @@ function Place({ place }) {
   return html`<a href=${place} target="_blank" rel="noopener noreferrer">${place}</a>`;
 }
 
-export function Notice() {
+export function CalendarNotice() {
   const [event, setEvent] = useState(/** @type {CalendarEvent | undefined} */ (undefined));
   useEffect(() => {
     // The console works as well without a notice.
