@@ -1,4 +1,4 @@
-// Starts the console: who is signed in, and which page the address names.
+// Entry point of the console: authenticates the user and renders the page for the current URL.
 
 import { Component, html, render, useCallback, useEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { ApiError, get, send, onSignedOut } from "./lib/api.js";
@@ -9,7 +9,7 @@ import { Layout, Login } from "./parts/shell.js";
 
 /** @import { Whoami } from "./lib/types.js" */
 
-/** Pages are fetched when they are first opened. @type {Record<string, () => Promise<{default: any}>>} */
+/** Page modules, loaded on first use. @type {Record<string, () => Promise<{default: any}>>} */
 const PAGES = {
   runs: () => import("./pages/runs.js"),
   run: () => import("./pages/run.js"),
@@ -21,10 +21,10 @@ const PAGES = {
   costs: () => import("./pages/costs.js"),
   teams: () => import("./pages/teams.js"),
 };
-/** Pages of one thing, below the page of all of them. @type {Record<string, string>} */
+/** The detail page of each list page. @type {Record<string, string>} */
 const DETAIL_PAGES = { runs: "run", cluster: "node", models: "model" };
 
-/** An error in one page must not take the navigation with it. */
+/** Keeps the navigation usable when a page throws. */
 class ErrorBoundary extends Component {
   /** @param {unknown} error */
   componentDidCatch(error) {
@@ -34,7 +34,7 @@ class ErrorBoundary extends Component {
   /** @param {any} props @param {any} state */
   render({ children }, { error }) {
     if (!error) return children;
-    return html`<${Page} title="This page has failed"><${ErrorMessage} error=${{ message: String(error), hint: "reload the page" }} /><//>`;
+    return html`<${Page} title="Failed to show this page"><${ErrorMessage} error=${{ message: String(error), hint: "reload the page" }} /><//>`;
   }
 }
 
@@ -57,10 +57,10 @@ function CurrentPage({ whoami }) {
     };
   }, [name]);
   if (!PAGES[name]) {
-    return html`<${Page} title="Not found"><${Empty} title="There is no such page"><a href="#/runs">Show the runs</a><//><//>`;
+    return html`<${Page} title="Not found"><${Empty} title="Page not found"><a href="#/runs">Go to Runs</a><//><//>`;
   }
   if (loaded.error) return html`<${Page} title=""><${ErrorMessage} error=${loaded.error} /><//>`;
-  // The old page stays as it was until the new one is there, so that nothing flashes.
+  // Keep the previous page until the next one has loaded, to avoid flicker.
   if (loaded.name === name) shown.current = { id, query };
   if (!loaded.View) return null;
   const { View } = loaded;
@@ -68,7 +68,7 @@ function CurrentPage({ whoami }) {
   return html`<${ErrorBoundary} key=${loaded.name + (shownId ?? "")}><${View} id=${shownId} query=${shownQuery} whoami=${whoami} /><//>`;
 }
 
-/** `platform open` prints a link with a code that signs in once. It must not stay in the address or the history. */
+/** Returns the one-time code of a `platform open` link, and removes it from the URL and the history. */
 function takeLoginCode() {
   const params = new URLSearchParams(location.hash.replace(/^#\/?/, ""));
   const code = params.get("code");
@@ -93,7 +93,7 @@ function App() {
       });
     };
     authenticate(takeLoginCode());
-    // The link may be opened where the console is open already. Only the part behind `#` changes then.
+    // If the link is opened in a tab that already shows the console, only the URL fragment changes.
     const onHashChange = () => {
       const code = takeLoginCode();
       if (code) authenticate(code);

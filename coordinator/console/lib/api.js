@@ -1,12 +1,11 @@
-// Requests to the server. Every other module asks through this one, so that a session that has ended shows the
-// login page wherever it is noticed.
+// The API client. All requests go through it, so an expired session always leads to the login page.
 
 import { row } from "./rows.js";
 
 /** @import { Row } from "./rows.js" */
 /** @import { ErrorBody } from "./types.js" */
 
-/** An answer of the server that is an error, with what it says to do about it. */
+/** An error response, with the server's hint. */
 export class ApiError extends Error {
   /** @param {number} status @param {ErrorBody} body */
   constructor(status, body) {
@@ -69,10 +68,10 @@ export async function fetchOk(url, options) {
     response = await fetch(url, request);
   } catch (error) {
     if (options?.signal?.aborted) throw error;
-    throw new ApiError(0, { message: "the server does not answer", hint: "this page tries again by itself" });
+    throw new ApiError(0, { message: "cannot reach the server", hint: "this page retries automatically" });
   }
   if (response.ok) return response;
-  const body = await response.json().catch(() => ({ message: `the server answered ${response.status}` }));
+  const body = await response.json().catch(() => ({ message: `the server returned HTTP ${response.status}` }));
   if (response.status === 401 && !url.endsWith("/session")) signedOutHandler();
   throw new ApiError(response.status, body);
 }
@@ -100,7 +99,7 @@ export async function searchRuns(query, signal) {
 }
 
 /**
- * Sends a change. The key lets the server recognise a request that the browser repeats.
+ * Sends a request with an idempotency key, so that a retry by the browser is safe.
  *
  * @param {"POST" | "PUT" | "DELETE"} method
  * @param {string} path

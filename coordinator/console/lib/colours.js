@@ -1,8 +1,8 @@
-// Colours of curves. Charts are drawn on a canvas, which does not know the variables of the style sheets.
+// Chart colours. A canvas cannot use CSS variables, so they are resolved here.
 
 const PALETTE_SIZE = 10;
 
-/** @param {string} name  of a variable in styles/base.css */
+/** @param {string} name  a CSS variable from styles/base.css */
 export function resolveColour(name) {
   const probe = document.createElement("i");
   probe.style.color = `var(--${name})`;

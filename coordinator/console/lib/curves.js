@@ -1,5 +1,5 @@
-// Reads the curve of a metric, and continues it with the newest values that the server tells of, so that a live chart
-// costs one long answer only each time the curve has grown by a quarter.
+// Fetches a metric's series and appends live values to it. The full series is refetched only after it has grown by 25
+// %.
 
 import { useEffect, useMemo, useRef, useState } from "../vendor/preact-htm.js";
 import { get, encodeSegment } from "./api.js";
@@ -11,7 +11,7 @@ import { curve, downsample } from "./series.js";
 
 const REFETCH_GROWTH = 1.25;
 
-/** Whether an element is near the visible part of the page, or has been. @returns {[{current: any}, boolean]} */
+/** Tracks whether an element has ever been near the viewport. @returns {[{current: any}, boolean]} */
 export function useSeen() {
   const root = useRef(/** @type {HTMLElement | null} */ (null));
   const [seen, setSeen] = useState(false);
@@ -26,7 +26,7 @@ export function useSeen() {
 
 /**
  * @param {{run: string, key: string, latest: MetricLatest | undefined, by: "step" | "time" | "relative", maxPoints: number,
- *   seen: boolean}} wanted
+ *   seen: boolean}} options
  * @returns {{curve: Curve | undefined, error: any}}
  */
 export function useCurve({ run, key, latest, by, maxPoints, seen }) {

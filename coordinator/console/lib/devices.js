@@ -1,10 +1,10 @@
-// Whose each device is, and whether something is wrong with it. Pure functions.
+// Allocation and health of GPUs. Pure functions.
 
 import { gpus, number } from "./format.js";
 
 /** @import { Device, Fault, NodeView, RunView } from "./types.js" */
 
-/** Below this utilization a device that is paid for does nothing. The default of the policy. */
+/** Utilization below which an allocated GPU is idle. Matches the policy's default. */
 const IDLE_PERCENT = 5;
 
 /**
@@ -29,11 +29,11 @@ export function describeDevice(node, device, runs) {
   const labels = { unhealthy: "quarantined or not responding", unschedulable: `free, but its node is ${node.state}`, free: "free", other: "used outside the platform", idle: "idle", busy: "busy" };
   const state = deviceState(node, device);
   const load = device.utilization_percent === undefined ? "" : `, ${number(Math.round(device.utilization_percent))} % busy`;
-  const part = device.share_allocated_milli && device.share_allocated_milli < 1000 ? `, ${gpus(device.share_allocated_milli)} of it granted` : "";
+  const part = device.share_allocated_milli && device.share_allocated_milli < 1000 ? `, ${gpus(device.share_allocated_milli)} allocated` : "";
   return `${node.name} GPU ${device.index}, ${device.model}: ${holders.join("; ") || labels[state]}${holders.length && state !== "busy" ? `, ${labels[state]}` : ""}${load}${part}`;
 }
 
-/** What somebody on call has to know, the worst first. @param {NodeView[]} nodes */
+/** Lists node problems, critical ones first. @param {NodeView[]} nodes */
 export function nodeAlerts(nodes) {
   /** @type {{node: string, what: string, sinceUs?: number, critical: boolean}[]} */
   const alerts = [];

@@ -1,5 +1,4 @@
-// What a file of a run is, told by its content and not by its name: only pictures that browsers show without running
-// anything are shown as pictures.
+// Helpers for artifact previews. Images are detected by content, and only in formats that cannot run scripts.
 
 /** @type {[string, number[]][]} */
 const IMAGE_SIGNATURES = [
@@ -17,11 +16,11 @@ export function imageType(content) {
 }
 
 /**
- * Rows of a file with separated values, as RFC 4180 describes them.
+ * Parses CSV or TSV as specified by RFC 4180.
  *
  * @param {string} text
  * @param {string} separator
- * @param {number} maxRows  rows
+ * @param {number} maxRows
  */
 export function parseDelimited(text, separator, maxRows) {
   /** @type {string[][]} */

@@ -1,8 +1,8 @@
-// Numbers, times and amounts for people.
+// Formats numbers, times and amounts for display.
 
 const UNITS = /** @type {const} */ ([["d", 86400], ["h", 3600], ["m", 60], ["s", 1]]);
 
-/** Two units are enough to compare: `2d 4h`, `3m 12s`. @param {number} us */
+/** Formats a duration with at most two units: `2d 4h`, `3m 12s`. @param {number} us */
 export function duration(us) {
   const seconds = Math.max(0, us) / 1e6;
   if (seconds < 1) return `${Math.round(seconds * 1000)}ms`;
@@ -29,7 +29,7 @@ export function ago(us, nowUs = Date.now() * 1000) {
   return elapsed > 0 ? `${text(elapsed)} ago` : `in ${text(-elapsed)}`;
 }
 
-/** In the reader's own time zone, with its name. @param {number} us */
+/** Formats a time in the browser's time zone, including the zone's name. @param {number} us */
 export function exactTime(us) {
   return new Date(us / 1000).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "long" });
 }
@@ -55,7 +55,7 @@ export function money(micro, currency) {
   }
 }
 
-/** Four significant digits, which is what fits beside others in a table. @param {unknown} value */
+/** Formats a number with four significant digits, to fit a table cell. @param {unknown} value */
 export function number(value) {
   if (typeof value !== "number") return String(value ?? "");
   if (!Number.isFinite(value)) return String(value);
@@ -94,7 +94,7 @@ export function bytes(count) {
   return `${amount >= 10 || !power ? Math.round(amount) : amount.toFixed(1)} ${units[power]}`;
 }
 
-/** Ids that were made outside the platform are long, and their ends tell them apart. @param {string} id */
+/** Abbreviates the long id of a local run to its last four characters. @param {string} id */
 export const shortId = (id) => id.replace(/^(local-).{12,}(.{4})$/, "$1…$2");
 
 /** @param {number} milli */

@@ -1,10 +1,10 @@
-// Costs by month, and as a file for a spreadsheet. Pure functions.
+// Monthly cost tables and their spreadsheet export. Pure functions.
 
 /** @import { CostReport, TimeZone } from "./types.js" */
 
 /**
- * The last months in the platform's time zone, by which budgets are kept, too. The offsets are the server's, because a
- * browser may know other rules for the zone.
+ * Returns the last `count` months in the platform's time zone, which budgets also use. The UTC offsets come from the
+ * server, because the browser's time zone database may differ.
  *
  * @param {number} count
  * @param {TimeZone["offsets"]} offsets
@@ -50,8 +50,8 @@ export function costsByMonth(names, reports) {
 }
 
 /**
- * A file that spreadsheets open right in any country, as `platform cost --format spreadsheet` writes it: UTF-16 with tabs,
- * and divisions in place of decimal marks. Names are chosen by users, so none may be run as a formula.
+ * Encodes rows in the locale-independent format of `platform cost --format spreadsheet`: UTF-16 with tabs, and
+ * divisions instead of decimal separators. Text is escaped against formula injection.
  *
  * @param {(string | number)[][]} rows
  */

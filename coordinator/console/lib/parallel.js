@@ -5,12 +5,12 @@ import { distinctFormatter, plain } from "./format.js";
 /**
  * @typedef {{key: string, kind: "linear" | "log" | "names", low: number, high: number, names: string[],
  *   values: number[]}} Axis
- *   `values`: all that occur, ascending
+ *   `values`: the distinct values, ascending
  */
 
-/** Two powers of ten apart, steps of a linear axis can no longer be told from each other. */
+/** Ratio of maximum to minimum from which an axis is logarithmic. */
 const MIN_LOG_RATIO = 50;
-/** The part of an axis that the text of a mark needs. */
+/** Height of a tick label, as a fraction of the axis. */
 const TICK_HEIGHT = 0.08;
 
 /** @param {string} key @param {unknown[]} values @returns {Axis} */
@@ -28,7 +28,7 @@ export function axis(key, values) {
 }
 
 /**
- * From 0 at the lower end of an axis to 1 at the upper one.
+ * Maps a value to its position on an axis, from 0 (bottom) to 1 (top).
  *
  * @param {Axis} axis
  * @param {unknown} value
@@ -41,7 +41,7 @@ export function position({ kind, low, high, names }, value) {
   return kind === "log" ? Math.log(at / low) / Math.log(high / low) : (at - low) / (high - low);
 }
 
-/** Marks of an axis, as position and text. @param {Axis} axis @returns {[number, string][]} */
+/** Returns the position and label of each tick. @param {Axis} axis @returns {[number, string][]} */
 export function ticks(axis) {
   /** @type {[number, unknown][]} */
   const spaced = [];
@@ -55,7 +55,7 @@ export function ticks(axis) {
 }
 
 /**
- * Whether a line passes through all parts of axes that were marked.
+ * Returns whether a line passes through every brushed range.
  *
  * @param {(number | undefined)[]} positions
  * @param {Record<number, [number, number]>} brushes  by index of the axis

@@ -1,19 +1,19 @@
-// Keeps what is shown up to date at little cost: nothing is asked while the page is hidden, a slow answer is asked for
-// less often, and so is everything on a page that is left open.
+// Polling and streaming. Polling pauses while the tab is hidden, and slows down when responses are slow or the user is
+// idle.
 
 import { useCallback, useLayoutEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { fetchOk, parse } from "./api.js";
 
 export const POLL_MS = 5000;
-/** Of the time, no more than this part is spent waiting for the server. */
+/** Maximum fraction of time with a request in flight. */
 const MAX_DUTY_CYCLE = 0.05;
-/** Without any input for so long, nobody is taken to be there. */
+/** Time without input after which the user counts as idle. */
 const IDLE_AFTER_MS = 5 * 60_000;
 const IDLE_POLL_MS = 60_000;
 
 let lastInput = performance.now();
 const isIdle = () => performance.now() - lastInput > IDLE_AFTER_MS;
-/** Tells of the first input after a while without. */
+/** Emits `return` on the first input after an idle period. */
 const activity = new EventTarget();
 for (const input of ["pointermove", "pointerdown", "keydown", "wheel"]) {
   globalThis.addEventListener?.(input, () => {
@@ -24,12 +24,11 @@ for (const input of ["pointermove", "pointerdown", "keydown", "wheel"]) {
 }
 
 /**
- * Loads a value, and again every few seconds while the page is visible. The newest value stays while the next one
- * loads or fails.
+ * Polls a value while the tab is visible. The last value remains available while a request is in flight or has failed.
  *
  * @template T
  * @param {(signal: AbortSignal) => Promise<T>} load
- * @param {readonly unknown[]} inputs  a change loads at once
+ * @param {readonly unknown[]} inputs  dependencies; a change triggers a reload
  * @param {{every?: number}} [options]  `every: 0` loads once
  * @returns {{value: T | undefined, error: any, stale: boolean, reload: () => void}}
  */
@@ -39,7 +38,7 @@ export function usePolling(load, inputs, { every = POLL_MS } = {}) {
   const loading = useRef(load);
   loading.current = load;
   const key = JSON.stringify(inputs);
-  // Other effects wait until the page is painted.
+  // A layout effect starts the request before the first paint.
   useLayoutEffect(() => {
     const stop = new AbortController();
     /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -103,11 +102,11 @@ export async function stream(url, signal, onData) {
 }
 
 /**
- * Follows a stream of JSON lines while the page is visible, and connects again when it breaks off.
+ * Follows an NDJSON stream while the tab is visible, and reconnects after a disconnect.
  *
  * @param {string} url
- * @param {(line: any) => boolean} onData  returns whether to go on
- * @returns {() => void} ends it
+ * @param {(line: any) => boolean} onData  returns whether to continue
+ * @returns {() => void} a function that closes the stream
  */
 export function follow(url, onData) {
   let ended = false;
@@ -122,7 +121,7 @@ export function follow(url, onData) {
         for (const line of lines) if (line.trim() && !ended && !onData(parse(line))) ended = true;
       });
     } catch {
-      // Whatever the reason, the next attempt shows whether it is over.
+      // Any error leads to a reconnect below.
     }
     if (!ended && !signal.aborted) setTimeout(() => !ended && !document.hidden && !signal.aborted && connect(), POLL_MS);
   };

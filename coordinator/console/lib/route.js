@@ -1,5 +1,4 @@
-// Pages are named by the part of the address behind `#`, so the server needs to know none of them, and what a page
-// shows can be sent to a colleague as a link.
+// Hash-based routing. The server needs no routes for pages, and every view can be shared as a link.
 
 import { useEffect, useState } from "../vendor/preact-htm.js";
 
@@ -17,7 +16,7 @@ export function parse(hash) {
   try {
     id = decodeURIComponent(id);
   } catch {
-    // A link that was typed by hand; the server says that there is no such thing.
+    // Keep a malformed id unchanged; the server reports it as not found.
   }
   return { page: page ? RENAMED.get(page) ?? page : "runs", id: id || undefined, query: new URLSearchParams(query) };
 }
@@ -29,7 +28,7 @@ export function parse(hash) {
 export function link(path, query = {}) {
   const set = Object.entries(query).filter(([, value]) => value);
   const text = new URLSearchParams(/** @type {[string, string][]} */ (set)).toString();
-  // Commas and slashes are allowed in this part of an address, and easier to read.
+  // Commas and slashes are allowed in a URL fragment, and easier to read.
   return `#/${path}${text && `?${text.replaceAll("%2C", ",").replaceAll("%2F", "/")}`}`;
 }
 
@@ -44,7 +43,7 @@ export function useRoute() {
 }
 
 /**
- * Changes part of what the page shows, without a step in the browser's history for every letter.
+ * Updates query parameters without adding a history entry.
  *
  * @param {Record<string, string | undefined>} changes
  */

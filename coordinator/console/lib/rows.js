@@ -1,4 +1,4 @@
-// One list of two kinds of records: runs of the platform, and what scripts recorded there or elsewhere. Pure functions.
+// Merges scheduled runs and tracking data into table rows. Pure functions.
 
 import { plain } from "./format.js";
 
@@ -38,7 +38,7 @@ export function row(job, tracked) {
   return {
     ...recorded, id: job.id, name: job.spec.name, state: job.state, detail: job.detail, user: job.user, tenant: job.tenant,
     createdUs: job.submitted_us,
-    // A run that was stopped for another one waits again; its last start says nothing.
+    // A preempted run is queued again, so its previous start time does not apply.
     startedUs: job.state === "queued" || job.state === "held" ? undefined : job.started_us, endedUs: job.ended_us, gpus: gpusOf(job),
     costMicro: job.cost_micro, currency: job.currency, array: job.element?.array, isJob: true,
   };
@@ -54,7 +54,7 @@ export function asSearch(input) {
 }
 
 /**
- * A column as the filter language writes it: names such as `val/loss` stand in backticks.
+ * Quotes a column for the filter language: names such as `val/loss` need backticks.
  *
  * @param {string} column
  */
@@ -73,7 +73,7 @@ export function keysOf(rows, kind) {
   return [...counts].sort((a, b) => b[1] - a[1] || a[0].localeCompare(b[0])).map(([key]) => key);
 }
 
-/** Params with more than one value: the others tell runs apart from nothing. @param {Row[]} rows */
+/** Returns the params whose values differ between runs. @param {Row[]} rows */
 export function differingParams(rows) {
   // A run that has not started could not log a parameter yet, so its absence is no difference.
   const known = (/** @type {string} */ key) => rows.filter((one) => !one.isJob || one.startedUs || key in one.params);
@@ -81,7 +81,7 @@ export function differingParams(rows) {
 }
 
 /**
- * Columns for somebody who has chosen none: what tells runs apart, and how good they are.
+ * Picks the default columns: params that differ between runs, and the main metrics.
  *
  * @param {Row[]} rows
  * @returns {string[]}

@@ -1,4 +1,4 @@
-// Curves as arrays of numbers: reading, smoothing and thinning. Pure functions, with tests in tests/unit.
+// Conversion, smoothing and downsampling of metric series. Pure functions.
 
 /** @import { Point } from "./types.js" */
 /**
@@ -29,11 +29,10 @@ export function curve(points, by) {
 }
 
 /**
- * Exponential moving average. The first values are corrected for the average having started at zero, so the curve
- * begins where the data does.
+ * Computes an exponential moving average with bias correction, so that the curve starts at the first value.
  *
  * @param {(number | null)[]} ys
- * @param {number} weight  of the past, from 0 (as it is) to below 1
+ * @param {number} weight  decay factor, from 0 (no smoothing) to below 1
  */
 export function smooth(ys, weight) {
   if (!(weight > 0)) return ys;
@@ -48,8 +47,8 @@ export function smooth(ys, weight) {
 }
 
 /**
- * Thins a curve out to about `most` points. Each piece keeps its lowest and its highest value and its first gap,
- * so that neither a spike nor a NaN is lost.
+ * Downsamples a curve to about `maxPoints`. Each bucket keeps its minimum, its maximum and its first gap, so spikes and
+ * NaNs stay visible.
  *
  * @param {Curve} curve
  * @param {number} maxPoints

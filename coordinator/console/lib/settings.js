@@ -1,4 +1,4 @@
-// What a reader has chosen, kept in the browser.
+// User preferences, stored in `localStorage`.
 
 import { useCallback, useEffect, useState } from "../vendor/preact-htm.js";
 
@@ -49,12 +49,12 @@ export function switchTheme() {
   try {
     localStorage.setItem("theme", next);
   } catch {
-    // As above.
+    // Without storage, the theme lasts until the page is closed.
   }
   dispatchEvent(new Event("theme"));
 }
 
-/** Charts are drawn in colours, not in style sheets, so they have to know. */
+/** Returns the current theme. Canvas charts must be redrawn when it changes. */
 export function useTheme() {
   const [now, setNow] = useState(theme);
   useEffect(() => {

@@ -1,4 +1,4 @@
-// Requests to a model as curves. Pure functions.
+// Converts a model's traffic statistics to curves. Pure functions.
 
 /** @import { Curve } from "./series.js" */
 /** @typedef {{version: number, from_us: number, requests: number, errors: number, p50_ms: number, p99_ms: number}} Minute */
@@ -6,8 +6,8 @@
 const MINUTE_S = 60;
 
 /**
- * A curve for each version. Minutes without requests are not in the answer, but are part of the truth: they are zero
- * for counts, and gaps for latencies.
+ * Returns one curve per version. The API omits minutes without requests; they become zero for counts and gaps for
+ * latencies.
  *
  * @param {Minute[]} minutes
  * @param {"requests" | "errors" | "p50_ms" | "p99_ms"} field

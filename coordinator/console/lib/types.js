@@ -1,4 +1,4 @@
-// The parts of the API's answers that the console reads, as docs/reference/http.md describes them.
+// The fields of API responses that the console reads, as docs/reference/http.md describes them.
 
 /**
  * @typedef {{message: string, code?: string, hint?: string, allowed?: string}} ErrorBody

@@ -12,14 +12,14 @@ import { Queue } from "../parts/queue.js";
 
 /** @import { Alert, NodeView, RunView } from "../lib/types.js" */
 
-/** Above this number of nodes, names would need more room than the devices. */
+/** Larger clusters use a dense layout without node names. */
 const MAX_LABELLED_NODES = 60;
-/** Troubles that are shown at once. The devices below show the rest. */
+/** Maximum alerts shown of each kind. */
 const MAX_ALERTS = 8;
 
 /** @typedef {{node: NodeView, runs: Map<string, RunView>, colours: Map<string, number>, text: string}} NodeProps */
 
-/** One node. It is drawn again only when something about it has changed. */
+/** The GPUs of one node. Re-renders only when the node changes. */
 class NodeCells extends Component {
   /** @param {any} next */
   shouldComponentUpdate(next) {

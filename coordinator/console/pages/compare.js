@@ -1,4 +1,4 @@
-// Several runs beside one another: what differs between them, what came of it, and their curves in the same charts.
+// The comparison page: params, results and overlaid curves of several runs.
 
 import { html, useEffect, useMemo, useState } from "../vendor/preact-htm.js";
 import { searchRuns } from "../lib/api.js";
@@ -18,21 +18,21 @@ import { OverlayChart } from "../parts/overlay-chart.js";
 /** @import { Row } from "../lib/rows.js" */
 /** @import { Direction } from "../lib/direction.js" */
 
-/** With more curves than this, nobody can follow one of them. */
+/** Charts with more curves are unreadable. */
 const MAX_ROWS = 100;
 const MAX_RESULTS = 6;
 
 /** @param {Row[]} rows */
 const metricsOf = (rows) => keysOf(rows, "metrics").filter((key) => !key.startsWith("system/"));
 
-/** The metrics that get a column. Settings that are logged as metrics are no results. @param {Row[]} rows */
+/** Picks the metrics that get a column, excluding hyperparameters logged as metrics. @param {Row[]} rows */
 function resultsOf(rows) {
   const rank = (/** @type {string} */ key) => (/val|test|eval|acc|f1|auc/i.test(key) ? 0 : /loss/i.test(key) ? 1 : 2);
   return metricsOf(rows).filter((key) => !/^(lr|learning_rate|epoch|step)$|grad_norm/i.test(key)).sort((a, b) => rank(a) - rank(b)).slice(0, MAX_RESULTS);
 }
 
 /**
- * The leading runs by a metric, ranked by the server among all that are compared.
+ * Fetches the top runs by a metric. The server ranks all compared runs.
  *
  * @param {{array?: string, runs?: string[]}} scope
  * @param {string} metric  empty: the first result of the runs that started first
@@ -62,7 +62,7 @@ function BestRun({ rows, total, by, direction }) {
 }
 
 /**
- * What one chart draws. Runs that have not ended are read again as their values change.
+ * Returns the series of one chart. Those of active runs are refetched when their value changes.
  *
  * @param {Row[]} rows
  * @param {string} key
@@ -92,10 +92,10 @@ export default function Compare({ query }) {
   const crumb = { href: "#/runs", text: "Runs" };
   // A run keeps its colour when the ranking changes.
   const colours = useMemo(() => /** @type {Map<string, number>} */ (new Map()), [array, ids.join()]);
-  if (error || !value) return html`<${Page} title="Compare" crumb=${crumb}>${error ? html`<${ErrorMessage} error=${error} />` : html`<p class="loading">Reading the runs …</p>`}<//>`;
+  if (error || !value) return html`<${Page} title="Compare" crumb=${crumb}>${error ? html`<${ErrorMessage} error=${error} />` : html`<p class="loading">Loading runs …</p>`}<//>`;
   const { rows, total, by, direction } = value;
   for (const one of rows) if (!colours.has(one.id)) colours.set(one.id, colours.size);
-  if (!rows.length) return html`<${Page} title="Compare" crumb=${crumb}><${Empty} title="Nothing to compare">Tick some <a href="#/runs">runs</a> first.<//><//>`;
+  if (!rows.length) return html`<${Page} title="Compare" crumb=${crumb}><${Empty} title="Nothing to compare">Select some <a href="#/runs">runs</a> first.<//><//>`;
 
   const params = differingParams(rows);
   const same = keysOf(rows, "params").filter((key) => !params.includes(key));
@@ -127,7 +127,7 @@ export default function Compare({ query }) {
     ${rows.length > 2 && params.length > 0 && by && html`<section><h2>Parameters and results</h2>
       <${ParallelCoordinates} rows=${shown} columns=${params.slice(0, 7).map((key) => `params.${key}`)} metric=${`metrics.${by}`} direction=${direction} point=${highlighted} aim=${highlight} /></section>`}
     <section><div class="section-head"><h2>${params.length ? "Differences" : "Results"}</h2>
-      ${same.length > 0 && html`<span class="muted cut" title=${same.map((key) => `${key}: ${plain(rows[0]?.params[key])}`).join("\n")}>the same${!isComplete && ` in these ${rows.length}`}: ${same.slice(0, 5).join(", ")}${same.length > 5 && ` and ${same.length - 5} more`}</span>`}</div>
+      ${same.length > 0 && html`<span class="muted cut" title=${same.map((key) => `${key}: ${plain(rows[0]?.params[key])}`).join("\n")}>identical${!isComplete && ` in these ${rows.length}`}: ${same.slice(0, 5).join(", ")}${same.length > 5 && ` and ${same.length - 5} more`}</span>`}</div>
       <div class="scroll comparison" tabindex="0" role="region" aria-label="Params and results"><table class="rows"><thead><tr><th scope="col">Run</th>
         ${params.map((key) => html`<th scope="col" class="right">${key}</th>`)}
         ${results.map((key) => html`<th scope="col" class="right" aria-sort=${key === by ? (lower ? "ascending" : "descending") : undefined}><button onClick=${() => sortBy(key)}>${key}${key === by && (lower ? " ↑" : " ↓")}</button></th>`)}</tr></thead>

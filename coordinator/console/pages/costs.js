@@ -1,4 +1,4 @@
-// What was spent, by whom, and what the budgets say about the rest of the month.
+// The costs page: monthly spending by group, and budgets with their forecasts.
 
 import { html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
@@ -32,11 +32,11 @@ function BudgetCard({ budget }) {
   const over = projected !== undefined && projected > amount;
   const kind = spent >= amount ? "bad" : over ? "warn" : "";
   const scope = budget.tenant ?? `${budget.tag?.key}=${budget.tag?.value}`;
-  return html`<li><div class="budget-head"><b>${budget.name}</b><span class="muted">${scope}, ${budget.period === "once" ? "in all" : `each ${budget.period}`}</span>
+  return html`<li><div class="budget-head"><b>${budget.name}</b><span class="muted">${scope}, ${budget.period === "once" ? "total" : `per ${budget.period}`}</span>
       <span class="amount">${money(spent, currency)} <span class="muted">of ${money(amount, currency)}</span></span></div>
     <${Bar} part=${spent / amount} kind=${kind} label="${Math.round((100 * spent) / amount)} percent of ${budget.name} spent" />
-    <p class="muted">${budget.state === "stopped" && html`<span class="bad">No run starts. </span>`}
-      ${spent >= amount ? html`<span class="bad">Spent.</span>` : budget.reached_us ? html`<span class="warn" title=${exactTime(budget.reached_us)}>Spent <${Time} us=${budget.reached_us} /> at this rate${budget.stop && ", then no run starts"}.</span>` : "Lasts to the end of the period."}
+    <p class="muted">${budget.state === "stopped" && html`<span class="bad">New runs are blocked. </span>`}
+      ${spent >= amount ? html`<span class="bad">Exhausted.</span>` : budget.reached_us ? html`<span class="warn" title=${exactTime(budget.reached_us)}>Runs out <${Time} us=${budget.reached_us} /> at this rate${budget.stop && ", then new runs are blocked"}.</span>` : "Within budget for this period."}
       ${projected !== undefined && html` Forecast: ${money(projected, currency)}.`}</p></li>`;
 }
 
@@ -71,17 +71,17 @@ export default function Costs({ query }) {
     </dl>
     <p class="muted">Months begin at midnight ${zone}.${current.simulated && " Some of these GPUs are simulated."}</p>
     <section><div class="section-head"><h2>By month</h2><${SegmentedControl} label="Group by" value=${by} options=${GROUPS} choose=${(/** @type {string} */ next) => updateQuery({ by: next })} /></div>
-      ${rows.length ? html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows costs"><thead><tr><th scope="col">${GROUPS.find(([key]) => key === by)?.[1] ?? by}</th><th class="share"><span class="visually-hidden">Part of this month</span></th>
+      ${rows.length ? html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows costs"><thead><tr><th scope="col">${GROUPS.find(([key]) => key === by)?.[1] ?? by}</th><th class="share"><span class="visually-hidden">Share of this month</span></th>
           ${shown.map((name) => html`<th scope="col" class="right">${monthLabel(name)}</th>`)}<th scope="col" class="right">GPU hours</th><th scope="col" class="right">Runs</th>${shown.length > 1 && html`<th scope="col" class="right">Total</th>`}</tr></thead>
         <tbody>${rows.map((row) => html`<tr key=${row.key}><td>${row.key || html`<span class="muted">without ${by}</span>`}</td>
           <td class="share"><${Bar} part=${(row.costs.at(-1) ?? 0) / maxCost} label="this month ${money(row.costs.at(-1) ?? 0, currency)}" /></td>
           ${row.costs.map((cost) => html`<td class="right">${cost ? money(cost, currency) : html`<span class="muted">–</span>`}</td>`)}
           <td class="right">${hours(row.gpuUs)}</td><td class="right">${row.runs.toLocaleString()}</td>${shown.length > 1 && html`<td class="right"><b>${money(row.total, currency)}</b></td>`}</tr>`)}</tbody>
-        <tfoot><tr><td>All</td><td class="share"></td>${sums.map((sum) => html`<td class="right"><b>${money(sum, currency)}</b></td>`)}<td class="right">${hours(rows.reduce((sum, row) => sum + row.gpuUs, 0))}</td><td class="right">${rows.reduce((sum, row) => sum + row.runs, 0).toLocaleString()}</td>
+        <tfoot><tr><td>Total</td><td class="share"></td>${sums.map((sum) => html`<td class="right"><b>${money(sum, currency)}</b></td>`)}<td class="right">${hours(rows.reduce((sum, row) => sum + row.gpuUs, 0))}</td><td class="right">${rows.reduce((sum, row) => sum + row.runs, 0).toLocaleString()}</td>
           ${shown.length > 1 && html`<td class="right"><b>${money(rows.reduce((sum, row) => sum + row.total, 0), currency)}</b></td>`}</tr></tfoot></table></div>`
-        : html`<${Empty} small title="Nothing was spent" command="platform run train.py">Runs are charged to their team for as long as they hold GPUs.<//>`}</section>
+        : html`<${Empty} small title="No costs yet" command="platform run train.py">Runs are charged to their team for as long as they hold GPUs.<//>`}</section>
     <section><div class="section-head"><h2>Budgets</h2>${budgets?.budgets.length > 0 && html`<span class="muted">${plural(budgets.budgets.length, "budget")}</span>`}</div>
       ${budgets && (budgets.budgets.length ? html`<ul class="budgets">${budgets.budgets.map((/** @type {Budget} */ budget) => html`<${BudgetCard} key=${budget.name} budget=${budget} />`)}</ul>`
-        : html`<${Empty} small title="No budgets" command="platform budgets set nlp-month --tenant nlp --amount 5000">A budget warns before the money is spent, and can stop new runs after.<//>`)}</section>
+        : html`<${Empty} small title="No budgets" command="platform budgets set nlp-month --tenant nlp --amount 5000">A budget warns before its limit is reached, and can block new runs at the limit.<//>`)}</section>
   <//>`;
 }

@@ -1,4 +1,4 @@
-// One model: what serves now, how it does, and its versions.
+// The model page: active releases, traffic and versions.
 
 import { html, useMemo } from "../vendor/preact-htm.js";
 import { get, encodeSegment, send } from "../lib/api.js";
@@ -20,7 +20,7 @@ const TERMINAL_STATES = ["retired", "failed"];
 
 /** @param {{minutes: Minute[]}} props */
 function Traffic({ minutes }) {
-  const charts = useMemo(() => /** @type {const} */ ([["requests", "Requests a minute"], ["errors", "Errors a minute"], ["p50_ms", "Median latency, ms"], ["p99_ms", "99th percentile, ms"]]).map(([field, title]) => ({
+  const charts = useMemo(() => /** @type {const} */ ([["requests", "Requests per minute"], ["errors", "Errors per minute"], ["p50_ms", "Median latency, ms"], ["p99_ms", "99th percentile, ms"]]).map(([field, title]) => ({
     title, lines: byVersion(minutes, field, Date.now() * 1000).map(([version, curve]) => ({ label: `v${version}`, colour: paletteColour(version - 1), index: version - 1, curve })),
   })), [minutes]);
   if (!minutes.length) return html`<p class="muted">No requests in the last hour.</p>`;
@@ -31,8 +31,8 @@ function Traffic({ minutes }) {
 function ReleaseCard({ model, release, act, promote }) {
   const { version, state } = release;
   return html`<li class="release"><div class="section-head"><${Status} state=${state} label=${html`<b>v${version}</b> ${state.replaceAll("-", " ")}`} />
-      ${release.weight_percent > 0 && html`<span class="tag">${release.weight_percent} % of the requests</span>`}
-      ${release.shadow_percent > 0 && html`<span class="tag">copies of ${release.shadow_percent} %</span>`}
+      ${release.weight_percent > 0 && html`<span class="tag">${release.weight_percent} % of traffic</span>`}
+      ${release.shadow_percent > 0 && html`<span class="tag">shadows ${release.shadow_percent} %</span>`}
       ${release.paused && html`<span class="tag warn">paused</span>`}
       <span class="muted">${release.ready} of ${release.replicas} replicas ready</span>
       <div class="actions">
@@ -40,7 +40,7 @@ function ReleaseCard({ model, release, act, promote }) {
         ${state === "promoting" && (release.paused ? html`<button class="button" onClick=${() => act("resume", version)}>Resume</button>` : html`<button class="button" onClick=${() => act("pause", version)}>Pause</button>`)}
         <button class="button quiet" onClick=${() => act("stop", version)}>Stop serving</button></div></div>
     ${release.detail && html`<p class="muted">${release.detail}</p>`}
-    ${Boolean(release.drifted?.length) && html`<${Notice} kind="warning">Requests no longer look like the training data: ${release.drifted?.join(", ")}<//>`}
+    ${Boolean(release.drifted?.length) && html`<${Notice} kind="warning">Drift detected: ${release.drifted?.join(", ")}<//>`}
     ${release.url && html`<div class="ask"><${Command}>${`platform predict ${model}${release.weight_percent === 100 ? "" : ` --version ${version}`}`}<//> <span class="muted">${release.url}</span></div>`}</li>`;
 }
 
@@ -48,7 +48,7 @@ function ReleaseCard({ model, release, act, promote }) {
 export default function ModelPage({ id }) {
   const { value, error, reload } = usePolling(async (signal) => {
     const none = () => undefined;
-    // The list also answers for a model that was never served.
+    // Listing deployments avoids a 404 for a model that was never deployed.
     const [model, { deployments }] = await Promise.all([get(`models/${encodeSegment(id)}`, {}, signal), get("deployments", {}, signal)]);
     const deployment = /** @type {Deployment[]} */ (deployments).find((one) => one.model === id);
     const traffic = deployment ? await get(`deployments/${encodeSegment(id)}/traffic`, {}, signal).catch(none) : undefined;
@@ -64,9 +64,9 @@ export default function ModelPage({ id }) {
   const canRollBack = releases.some((one) => one.version !== deployment?.production && one.state === "retired" && one.goal === "production");
 
   const promote = (/** @type {number} */ version, /** @type {boolean} */ production) => confirmAction({
-    title: production ? `Bring ${id} v${version} into production?` : `Serve ${id} v${version} in staging?`,
-    text: production ? `It is tried first. Then it gets a part of the requests, and all of them once it has proven as good${deployment?.production ? ` as v${deployment.production}` : ""}.` : "It is tried, and answers at an address of its own.",
-    button: production ? "Promote" : "Serve", reason: "Reason (optional)", done: `v${version} is on its way`,
+    title: production ? `Promote ${id} v${version} to production?` : `Serve ${id} v${version} in staging?`,
+    text: production ? `The version is validated, then ${deployment?.production ? `rolled out as a canary. It gets all traffic if it performs as well as v${deployment.production}` : "gets all traffic"}.` : "The version is validated, then served at its own URL.",
+    button: production ? "Promote" : "Serve", reason: "Reason (optional)", done: `Deploying v${version}`,
     run: async (reason) => {
       await send("POST", "deployments", { model: id, version, production, ...(reason && { reason }) });
       reload();
@@ -74,8 +74,8 @@ export default function ModelPage({ id }) {
   });
   const act = (/** @type {string} */ change, /** @type {number | undefined} */ version = undefined) => {
     const labels = /** @type {Record<string, [string, string]>} */ ({
-      rollback: ["Roll back", "The version before answers all requests again."], stop: ["Stop serving", "Requests to it fail from then on."],
-      pause: ["Pause", "The part of the requests that it gets stays as it is."], resume: ["Resume", "It gets more of the requests, step by step."],
+      rollback: ["Roll back", "All traffic returns to the previous version."], stop: ["Stop serving", "Requests to this version will fail."],
+      pause: ["Pause", "The rollout stays at its current share of traffic."], resume: ["Resume", "The rollout continues to shift traffic to this version."],
     })[change] ?? [change, ""];
     confirmAction({
       title: `${labels[0]} ${id}${version ? ` v${version}` : ""}?`, text: labels[1], button: labels[0], danger: change === "stop" || change === "rollback", reason: "Reason (optional)",
@@ -93,7 +93,7 @@ export default function ModelPage({ id }) {
       ${serving.length ? html`<ul>${serving.map((one) => html`<${ReleaseCard} key=${one.version} model=${id} release=${one} act=${act} promote=${promote} />`)}</ul>`
         : html`<${Empty} small title="Not served yet" command=${`platform deploy ${id}`} />`}</section>
     ${active.length > 0 && html`<section><h2>Last hour</h2><${Traffic} minutes=${minutes} /></section>`}
-    <section><h2>Versions</h2><div class="scroll"><table class="rows"><thead><tr><th scope="col">Version</th><th scope="col">Trained by</th><th scope="col">Framework</th><th scope="col">Metric</th><th scope="col" class="right">Size</th><th scope="col">Release</th><th scope="col" class="right">Registered</th><th><span class="visually-hidden">Change</span></th></tr></thead>
+    <section><h2>Versions</h2><div class="scroll"><table class="rows"><thead><tr><th scope="col">Version</th><th scope="col">Trained by</th><th scope="col">Framework</th><th scope="col">Metric</th><th scope="col" class="right">Size</th><th scope="col">Release</th><th scope="col" class="right">Registered</th><th><span class="visually-hidden">Actions</span></th></tr></thead>
       <tbody>${[...model.versions].reverse().map((one) => {
         const release = releaseByVersion.get(one.version);
         const gate = /** @type {any} */ (release)?.metric;

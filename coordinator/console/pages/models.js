@@ -1,4 +1,4 @@
-// All registered models, and which of them answer requests.
+// The models page: all registered models and their deployments.
 
 import { html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
@@ -24,7 +24,7 @@ export default function Models() {
   return html`<${Page} title="Models">
     <${ErrorMessage} error=${error} />
     ${pending.length > 0 && html`<section class="first"><h2>Pending approvals</h2><${Approvals} approvals=${pending} releases=${releasesOf(value.deployments)} onChange=${reload} /></section>`}
-    ${!value.models.length && html`<${Empty} title="No models yet" command=${'run.register_model(model, "churn")'}>A line at the end of the script saves a model as the next version.<//>`}
+    ${!value.models.length && html`<${Empty} title="No models yet" command=${'run.register_model(model, "churn")'}>Add this line to your training script to register a model.<//>`}
     ${value.models.length > 0 && html`<div class="scroll"><table class="rows"><thead><tr><th scope="col">Model</th><th scope="col">Team</th><th scope="col">Latest</th><th scope="col">Trained by</th><th scope="col">Serving</th><th scope="col" class="right">Registered</th></tr></thead>
       <tbody>${value.models.map((model) => {
         const newest = model.versions.at(-1);

@@ -1,4 +1,4 @@
-// One node: its devices, its faults, and taking it out of use.
+// The node page: GPUs, faults, and the cordon, drain and quarantine actions.
 
 import { html } from "../vendor/preact-htm.js";
 import { get, encodeSegment, send } from "../lib/api.js";
@@ -24,23 +24,23 @@ export default function Node({ id, whoami }) {
     reload();
   };
   const cordon = () => confirmAction({
-    title: `Keep new runs away from ${id}?`, text: "Its runs go on.", button: "Cordon", reason: "Reason, for other operators",
+    title: `Cordon ${id}?`, text: "No new runs start on this node. Current runs continue.", button: "Cordon", reason: "Reason, for other operators",
     run: (reason) => change("cordon", reason ? { reason } : {}),
   });
   const drain = () => confirmAction({
     title: `Drain ${id}?`, danger: true, button: "Drain", reason: "Reason, for other operators",
-    text: `${node.runs.length ? `${plural(node.runs.length, "run")} may go on for 10 minutes, and then start again elsewhere.` : "It has no runs."} No new runs start here.`,
+    text: `${node.runs.length ? `${plural(node.runs.length, "run")} can continue for 10 minutes, and will then restart on other nodes.` : "It has no runs."} No new runs start here.`,
     run: (reason) => change("drain", reason ? { reason } : {}),
   });
   const confirmDeviceChange = (/** @type {Device} */ one, /** @type {boolean} */ release) => confirmAction({
     title: `${release ? "Release" : "Quarantine"} GPU ${one.index} of ${id}?`, danger: !release, button: release ? "Release" : "Quarantine",
-    text: release ? "New runs may get it." : "Its runs have to leave, and start again elsewhere.", reason: "Reason, for other operators",
+    text: release ? "The GPU becomes available to new runs." : "Its runs are stopped and restarted on other GPUs.", reason: "Reason, for other operators",
     run: (reason) => change(release ? "release" : "quarantine", { device: String(one.index), ...(reason && { reason }) }),
   });
   const admin = whoami.role === "platform-admin";
   const unschedulable = node.state === "cordoned" || node.state === "draining";
   return html`<${Page} title=${html`<span class="title">${id}<${Status} state=${node.state} /></span>`} name=${id} crumb=${crumb} actions=${admin && html`
-      ${unschedulable ? html`<button class="button" onClick=${() => change("uncordon", {})}>Allow new runs</button>` : html`<button class="button" onClick=${cordon}>Cordon</button>`}
+      ${unschedulable ? html`<button class="button" onClick=${() => change("uncordon", {})}>Uncordon</button>` : html`<button class="button" onClick=${cordon}>Cordon</button>`}
       ${node.state !== "draining" && html`<button class="button danger" onClick=${drain}>Drain</button>`}`}>
     <${ErrorMessage} error=${error} />
     <dl class="facts">
@@ -54,11 +54,11 @@ export default function Node({ id, whoami }) {
     </dl>
     ${node.reason && html`<${Notice} kind="warning">${node.reason}<//>`}
     ${node.faults?.map((fault) => html`<${Notice} kind="warning"><p>${fault.device_index !== undefined && `GPU ${fault.device_index}: `}${fault.words}</p><p class="muted">${fault.name}, <${Time} us=${fault.since_us} />, response: ${fault.response}</p><//>`)}
-    <section><h2>GPUs</h2><div class="scroll"><table class="rows"><thead><tr><th scope="col">#</th><th scope="col">Model</th><th scope="col">State</th><th scope="col">Runs</th><th scope="col">Busy</th><th scope="col">Memory</th>${admin && html`<th><span class="visually-hidden">Change</span></th>`}</tr></thead>
+    <section><h2>GPUs</h2><div class="scroll"><table class="rows"><thead><tr><th scope="col">#</th><th scope="col">Model</th><th scope="col">State</th><th scope="col">Runs</th><th scope="col">Utilization</th><th scope="col">Memory</th>${admin && html`<th><span class="visually-hidden">Actions</span></th>`}</tr></thead>
       <tbody>${node.devices.map((one) => {
         const state = deviceState(node, one);
         const used = one.memory_used_mib ?? one.memory_allocated_mib;
-        return html`<tr key=${one.id}><td>${one.index}</td><td class="nowrap">${one.model}</td><td><span class=${state === "unhealthy" ? "bad" : state === "idle" ? "warn" : ""}>${state === "unhealthy" ? "unhealthy" : state === "unschedulable" ? "not in use" : state === "other" ? "used outside the platform" : state}</span></td>
+        return html`<tr key=${one.id}><td>${one.index}</td><td class="nowrap">${one.model}</td><td><span class=${state === "unhealthy" ? "bad" : state === "idle" ? "warn" : ""}>${state === "other" ? "used outside the platform" : state}</span></td>
           <td>${one.runs.map((run) => html`<a class="tag" href="#/runs/${run}">${run}</a> `)}${one.share_allocated_milli > 0 && one.share_allocated_milli < 1000 && gpus(one.share_allocated_milli)}</td>
           <td class="meter">${one.utilization_percent === undefined ? html`<span class="muted">not measured</span>` : html`<span>${Math.round(one.utilization_percent)} %</span><${Bar} part=${one.utilization_percent / 100} label="${Math.round(one.utilization_percent)} percent busy" />`}</td>
           <td class="meter"><span>${bytes(used * MIB)}</span><${Bar} part=${used / one.memory_mib} label="${bytes(used * MIB)} of ${bytes(one.memory_mib * MIB)}" /></td>

@@ -1,4 +1,4 @@
-// One run: its curves while it trains, and what it waits for while it does not.
+// The run page: metrics, log, files and details, or the reason why the run is queued.
 
 import { html, useEffect, useState } from "../vendor/preact-htm.js";
 import { apiUrl, get, encodeSegment, send } from "../lib/api.js";
@@ -20,10 +20,10 @@ import { WaitReason } from "../parts/wait-reason.js";
 const TABS = /** @type {const} */ ([["", "Metrics"], ["log", "Log"], ["files", "Files"], ["details", "Details"]]);
 
 /** @typedef {{run: RunView, metrics?: Record<string, MetricLatest>, progress?: {done: number, total: number}, follows?: boolean}} Followed
- *   `follows`: whether the stream has told what there is */
+ *   `follows`: whether the stream has delivered its first update */
 
 /**
- * Follows a run of the platform by its stream. Lines that arrive quickly are shown together.
+ * Watches a scheduled run. Updates are throttled to two per second.
  *
  * @param {string} id
  * @param {boolean} isJob
@@ -57,7 +57,7 @@ function useRunStream(id, isJob) {
     }, (problem) => {
       if (cancelled) return;
       setError(problem);
-      // Without an answer, or with a fault of the server, it may still come.
+      // Retry after network and server errors.
       if (!problem.status || problem.status >= 500) timer = setTimeout(begin, POLL_MS);
     });
     begin();
@@ -82,7 +82,7 @@ function devices(run, waits) {
   return `${gpus(share)} × ${models.join(", ")} on ${nodes}`;
 }
 
-/** Submits the same specification once more, after the server has said what it would cost. @param {RunView} run */
+/** Resubmits a run's spec, after the user has confirmed the price from a dry run. @param {RunView} run */
 async function runAgain(run) {
   const { priority_class: _, ...spec } = /** @type {any} */ (run.spec);
   try {
@@ -90,7 +90,7 @@ async function runAgain(run) {
     const price = plan.price_per_hour_micro ? `${money(plan.price_per_hour_micro, plan.currency)} an hour` : "no GPU costs";
     confirmAction({
       title: `Run ${run.spec.name} again?`,
-      text: `Same files, same command. ${price}${plan.price_at_most ? " at most" : ""}; ${plan.starts_now ? "it starts at once" : `it waits: ${plan.waits_because ?? "for its turn"}`}.`,
+      text: `Same files, same command. ${price}${plan.price_at_most ? " at most" : ""}; ${plan.starts_now ? "starts immediately" : `will be queued: ${plan.waits_because ?? "other runs are ahead"}`}.`,
       button: "Run again",
       run: async () => {
         const response = await send("POST", "runs", { spec });
@@ -107,7 +107,7 @@ async function runAgain(run) {
 function stop(run) {
   confirmAction({
     title: `Stop ${run.spec.name}?`,
-    text: run.started_us ? "Its program is asked to end. What it has recorded is kept." : "It leaves the queue.",
+    text: run.started_us ? "The run gets SIGTERM. Its metrics, logs and files are preserved." : "The run is removed from the queue.",
     button: "Stop the run", danger: true, reason: "Reason (optional)", done: `${run.id} is being stopped`,
     run: (reason) => send("POST", `runs/${encodeSegment(run.id)}/cancel`, reason ? { reason } : {}),
   });
@@ -115,11 +115,11 @@ function stop(run) {
 
 /** @param {{run?: RunView, tracked?: TrackedRun, progress?: {done: number, total: number}, waits: boolean}} props */
 function Summary({ run, tracked, progress, waits }) {
-  // A run that was stopped for another one waits again, and its last start says nothing.
+  // A preempted run is queued again, so its previous start time does not apply.
   const started = waits ? undefined : run ? run.started_us : tracked?.started_us;
   const ended = run ? run.ended_us : tracked?.ended_us;
   const live = started && !ended;
-  // What is left if it goes on as it did.
+  // Remaining time, extrapolated linearly.
   const left = live && progress?.done ? ((Date.now() * 1000 - started) * (progress.total - progress.done)) / progress.done : 0;
   return html`<dl class="facts">
     <div><dt>User</dt><dd>${run?.user ?? tracked?.user}${run && html`<span class="muted"> · ${run.tenant}</span>`}</dd></div>
@@ -138,10 +138,9 @@ export default function Run({ id, query }) {
   const { followed, error } = useRunStream(id, isJob);
   const run = followed?.run;
   const ended = isJob ? run?.ended_us : undefined;
-  // Params, files and the names of metrics. The stream tells the newest values of a run of the platform, so asking
-  // rarely is enough for the rest.
+  // The stream delivers a scheduled run's latest metrics, so its params and files can be polled less often.
   const every = ended ? 0 : isJob ? 15_000 : 5000;
-  // A run that has recorded nothing yet is not there to be asked for.
+  // The tracking API returns 404 until the run has logged something.
   const recorded = !isJob || Boolean(ended ?? followed?.metrics ?? followed?.progress);
   const { value: tracked, error: trackingError } = usePolling(async (signal) => (recorded ? get(`tracking/${encodeSegment(id)}`, {}, signal) : undefined), [id, Boolean(ended), recorded], { every });
   const problem = error ?? (!isJob && trackingError);
@@ -164,12 +163,12 @@ export default function Run({ id, query }) {
     <${Summary} run=${run} tracked=${tracked} progress=${followed?.progress ?? tracked?.progress} waits=${waits} />
     ${waits && html`<${WaitReason} id=${id} />`}
     ${!waits && live && run?.detail && html`<${Notice}>${run.detail}<//>`}
-    ${run?.idle && html`<${Notice} kind="warning">Its GPUs are idle since <${Time} us=${run.idle.since_us} />, which has cost ${money(run.idle.cost_micro, run.currency)}.
+    ${run?.idle && html`<${Notice} kind="warning">This run's GPUs became idle <${Time} us=${run.idle.since_us} />, which has cost ${money(run.idle.cost_micro, run.currency)}.
       ${run.idle.stop_at_us && html` It will be stopped <${Time} us=${run.idle.stop_at_us} />.`}<//>`}
     ${state === "failed" && html`<div class="message error" role="note"><${Icon} name="alert" /><div class="grow">
       <p>${run?.detail ?? "The script has failed."} ${run && tab !== "log" && html`<a class="muted" href=${link(`runs/${id}`, { tab: "log" })}>Show the log</a>`}</p>
       ${tracked?.error && html`<pre tabindex="0" aria-label="Traceback">${tracked.error}</pre>`}</div></div>`}
-    <nav class="tabs" aria-label="Parts of the run">${tabs.map(([key, text]) => html`<a href=${link(`runs/${encodeURIComponent(id)}`, { tab: key })}
+    <nav class="tabs" aria-label="Run sections">${tabs.map(([key, text]) => html`<a href=${link(`runs/${encodeURIComponent(id)}`, { tab: key })}
       aria-current=${key === tab ? "page" : undefined}>${text}${key === "files" && files.length > 0 && html` <small>${files.length}</small>`}</a>`)}</nav>
     <div class="tab">
       ${tab === "" && (tracked || trackingError || followed?.metrics || (followed?.follows && !recorded)) && html`<${Curves} run=${id} metrics=${metrics} live=${live} waits=${waits} />`}

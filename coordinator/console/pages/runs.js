@@ -1,4 +1,4 @@
-// All runs in one table: those of the platform, and those that scripts recorded elsewhere.
+// The runs page: scheduled and locally tracked runs in one table.
 
 import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact-htm.js";
 import { searchRuns } from "../lib/api.js";
@@ -15,7 +15,7 @@ import { RunsTable } from "../parts/runs-table.js";
 /** @import { Whoami } from "../lib/types.js" */
 
 const PAGE_SIZE = 100;
-/** The most that one request may return. */
+/** The server's limit for one request. */
 const MAX_RUNS = 1000;
 /** The filter for each choice of state. @type {Record<string, string>} */
 const STATES = { running: "state = 'running'", waiting: "status = 'scheduled'", failed: "state = 'failed'" };
@@ -42,7 +42,7 @@ function Filter({ value }) {
         const next = event.target.value;
         setText(next);
         clearTimeout(timer.current);
-        // Half a condition is an error, so those wait for Enter. Plain words are searched while they are typed.
+        // An incomplete filter is invalid, so filters wait for Enter. Plain text is searched while typing.
         if (!/[=<>.]/.test(next)) timer.current = setTimeout(apply, 350, next);
       }} />
   </form>`;
@@ -71,7 +71,7 @@ export default function Runs({ query, whoami }) {
   const defaults = useRef({ of: "", columns: /** @type {string[]} */ ([]) });
   if (!defaults.current.columns.length || defaults.current.of !== text) defaults.current = { of: text, columns: defaultColumns(rows) };
   const preferred = chosen ?? defaults.current.columns;
-  // A link may sort by a column that the reader has not chosen.
+  // A link may sort by a column that the user has not chosen.
   const columns = useMemo(() => (column.includes(".") && !preferred.includes(column) ? [...preferred, column] : preferred), [preferred, column]);
   const [selected, select] = useState(/** @type {string[]} */ ([]));
   const filtered = Boolean(text || show || user);
@@ -84,7 +84,7 @@ export default function Runs({ query, whoami }) {
       <${Filter} value=${text} />
       <${SegmentedControl} label="State" value=${show} choose=${(/** @type {string} */ next) => updateQuery({ show: next || undefined })}
         options=${[["", "All"], ["running", "Running"], ["waiting", "Waiting"], ["failed", "Failed"]]} />
-      <${SegmentedControl} label="Whose" value=${user ? "mine" : ""} options=${[["", "Everyone"], ["mine", "Mine"]]}
+      <${SegmentedControl} label="User" value=${user ? "mine" : ""} options=${[["", "Everyone"], ["mine", "Mine"]]}
         choose=${(/** @type {string} */ next) => updateQuery({ user: next ? whoami.user : undefined })} />
     </div>
     <${ErrorMessage} error=${error} />
@@ -96,10 +96,10 @@ export default function Runs({ query, whoami }) {
     ${shown && shown.total > limit && html`<p class="more">${limit < MAX_RUNS
       ? html`<button class="button" onClick=${() => setLimit(Math.min(MAX_RUNS, limit * 3))}>Show more</button>`
       : html`<span class="muted">These are the first ${MAX_RUNS.toLocaleString()} of ${plural(shown.total, "run")}. Filter or sort to see the others.</span>`}</p>`}
-    ${selected.length > 0 && html`<div class="chosen" role="region" aria-label="Ticked runs">
+    ${selected.length > 0 && html`<div class="chosen" role="region" aria-label="Selected runs">
       <span>${plural(selected.length, "run")}</span>
-      <a class="button main" href=${link("compare", { runs: selected.join(",") })}>${selected.length > 1 ? "Compare" : "Show curves"}</a>
-      <button class="button quiet square" aria-label="Untick all" onClick=${() => select([])}><${Icon} name="close" /></button>
+      <a class="button main" href=${link("compare", { runs: selected.join(",") })}>${selected.length > 1 ? "Compare" : "Show metrics"}</a>
+      <button class="button quiet square" aria-label="Clear selection" onClick=${() => select([])}><${Icon} name="close" /></button>
     </div>`}
   <//>`;
 }

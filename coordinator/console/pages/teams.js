@@ -1,4 +1,4 @@
-// Teams with their quotas, what waits for somebody's consent, and who changed what.
+// The teams page: approvals, quotas and the audit log.
 
 import { html, useState } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
@@ -14,7 +14,7 @@ import { Bar, SegmentedControl, Command, Empty, Page, ErrorMessage, Time } from 
 const PAGE_SIZE = 50;
 const MAX_PAGES = 4;
 
-/** Tenants below the one that they belong to. @param {Tenant[]} all @returns {[Tenant, number][]} */
+/** Flattens the tenant tree into pairs of tenant and depth. @param {Tenant[]} all @returns {[Tenant, number][]} */
 function tree(all) {
   const names = new Set(all.map((one) => one.name));
   /** @type {(parent: string | undefined, depth: number) => [Tenant, number][]} */
@@ -26,7 +26,7 @@ function tree(all) {
 
 /** @param {{tenants: Tenant[]}} props */
 function Tenants({ tenants }) {
-  return html`<div class="scroll"><table class="rows"><thead><tr><th scope="col">Team</th><th scope="col">Pool</th><th scope="col" class="right">In use</th><th scope="col" class="right">Quota</th><th class="share"><span class="visually-hidden">Part of the quota in use</span></th>
+  return html`<div class="scroll"><table class="rows"><thead><tr><th scope="col">Team</th><th scope="col">Pool</th><th scope="col" class="right">In use</th><th scope="col" class="right">Quota</th><th class="share"><span class="visually-hidden">Quota usage</span></th>
       <th scope="col" class="right">Borrowed</th><th scope="col" class="right">Lent</th><th scope="col" class="right">Queued</th><th scope="col" class="right">Active runs</th></tr></thead>
     <tbody>${tree(tenants).flatMap(([tenant, depth]) => (tenant.quotas.length ? tenant.quotas : [undefined]).map((/** @type {Quota | undefined} */ quota, index) => {
       const amount = (/** @type {number | undefined} */ milli) => (milli ? gpus(milli) : html`<span class="muted">–</span>`);
@@ -37,7 +37,7 @@ function Tenants({ tenants }) {
     }))}</tbody></table></div>`;
 }
 
-/** What was changed, as a link where there is a page for it. @param {{subject: string}} props */
+/** The target of an audit entry, linked if it is a run. @param {{subject: string}} props */
 function Subject({ subject }) {
   return /^run-\d+$/.test(subject) ? html`<a href=${link(`runs/${subject}`)}>${subject}</a>` : subject;
 }
@@ -45,7 +45,7 @@ function Subject({ subject }) {
 /** @param {unknown} value */
 const text = (value) => (value !== null && typeof value === "object" ? JSON.stringify(value) : String(value));
 
-/** Details are JSON, or a text. @param {string} detail */
+/** Formats an audit entry's detail, which is JSON or plain text. @param {string} detail */
 function formatDetail(detail) {
   try {
     const value = JSON.parse(detail);
@@ -57,8 +57,8 @@ function formatDetail(detail) {
 }
 
 /**
- * A page of the log. Most entries are reports of machines, and the server cannot leave them out, so further pages are
- * read until enough changes by people are found.
+ * Fetches a page of the audit log. The server cannot filter out system entries, so this reads on until it has enough
+ * entries by users.
  *
  * @param {{actor: string, subject: string, before: number | undefined}} filter
  * @param {boolean} all
@@ -97,10 +97,10 @@ function Audit({ query }) {
     updateQuery({ [key]: event.target.value.trim() || undefined });
   }} />`;
   return html`<div class="section-head"><h2>Audit log</h2>
-      <${SegmentedControl} label="Changes" value=${all ? "all" : ""} options=${[["", "By people"], ["all", "All"]]} choose=${(/** @type {string} */ next) => {
+      <${SegmentedControl} label="Changes" value=${all ? "all" : ""} options=${[["", "By users"], ["all", "All"]]} choose=${(/** @type {string} */ next) => {
         setBefore([]);
         updateQuery({ changes: next || undefined });
-      }} /><div class="actions wrap">${field("who", "Who, as ana@nlp", who)}${field("what", "What, as run-17", what)}</div></div>
+      }} /><div class="actions wrap">${field("who", "User, e.g. ana@nlp", who)}${field("what", "Target, e.g. run-17", what)}</div></div>
     <${ErrorMessage} error=${error} />
     ${entries.length > 0 && html`<div class="scroll ${stale ? "dim" : ""}"><table class="rows audit"><thead><tr><th scope="col">Time</th><th scope="col">User</th><th scope="col">Action</th><th scope="col">Target</th><th scope="col">Details</th></tr></thead>
       <tbody>${entries.map((one) => html`<tr key=${one.sequence}><td><${Time} us=${one.at_us} /></td><td class="nowrap">${one.actor.replace(/^user:/, "")}</td><td class="nowrap">${one.action}</td><td class="nowrap"><${Subject} subject=${one.subject} /></td>
@@ -120,7 +120,7 @@ export default function Teams({ query }) {
     <${ErrorMessage} error=${error} />
     ${Boolean(value?.approvals.length) && html`<section class="first"><h2>Approvals</h2><${Approvals} approvals=${value?.approvals.slice(0, 10)} releases=${value?.releases} onChange=${reload} /></section>`}
     <section class="first"><h2>Quotas</h2>${value && (value.tenants.length ? html`<${Tenants} tenants=${value.tenants} />` : html`<${Empty} small title="No teams" command="platform tenants create nlp" />`)}
-      ${value && html`<p class="invite"><span class="muted">Bring in somebody:</span> <${Command}>platform invite<//></p>`}</section>
+      ${value && html`<p class="invite"><span class="muted">Invite a user:</span> <${Command}>platform invite<//></p>`}</section>
     <section><${Audit} query=${query} /></section>
   <//>`;
 }

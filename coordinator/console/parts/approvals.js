@@ -1,4 +1,4 @@
-// Releases that wait for the consent of a second person.
+// The list of release approvals, with buttons to approve or deny.
 
 import { html } from "../vendor/preact-htm.js";
 import { encodeSegment, send } from "../lib/api.js";
@@ -13,7 +13,7 @@ function decide(approval, why, agrees, onChange) {
   const name = `${approval.model} v${approval.version}`;
   confirmAction({
     title: agrees ? `Approve ${name}?` : `Deny ${name}?`, danger: !agrees, button: agrees ? "Approve" : "Deny",
-    text: html`<p>${approval.user} wants to serve it: ${why ?? "no reason given"}.</p><ul>${approval.needed_for.map((one) => html`<li>${one}</li>`)}</ul>`,
+    text: html`<p>${approval.user} requested this release: ${why ?? "no reason given"}.</p><ul>${approval.needed_for.map((one) => html`<li>${one}</li>`)}</ul>`,
     reason: "Reason (optional)", done: `${name} is ${agrees ? "approved" : "denied"}`,
     run: async (reason) => {
       await send("POST", `approvals/${encodeSegment(approval.model)}/${approval.version}`, { agrees, digest: approval.digest, ...(reason && { reason }) });
@@ -24,7 +24,7 @@ function decide(approval, why, agrees, onChange) {
 
 /**
  * @param {{approvals: Approval[], releases: {model: string, version: number, reason?: string}[], onChange: () => void}} props
- *   `releases`: say why they were requested
+ *   `releases`: the source of each request's reason
  */
 export function Approvals({ approvals, releases, onChange }) {
   const why = new Map(releases.map((one) => [`${one.model}/${one.version}`, one.reason]));

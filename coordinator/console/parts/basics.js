@@ -1,10 +1,10 @@
-// Small parts that every page is made of.
+// Basic components that all pages use.
 
 import { html, useState } from "../vendor/preact-htm.js";
 import { ago, exactTime } from "../lib/format.js";
 import { Icon } from "./icons.js";
 
-/** A time as people say it, with the exact one on hovering. @param {{us: number | undefined}} props */
+/** A relative time, with the exact time as its tooltip. @param {{us: number | undefined}} props */
 export function Time({ us }) {
   if (!us) return html`<span class="muted">–</span>`;
   return html`<time class="nowrap" datetime=${new Date(us / 1000).toISOString()} title=${exactTime(us)}>${ago(us)}</time>`;
@@ -23,7 +23,7 @@ export function Page({ title, crumb, actions, children, name }) {
   </div>`;
 }
 
-/** What the server refused, why, and what to do next, in its own words. @param {{error: any}} props */
+/** An API error with its hint and allowed values. @param {{error: any}} props */
 export function ErrorMessage({ error }) {
   if (!error) return null;
   return html`<div class="message error" role="alert"><${Icon} name="alert" /><div>
@@ -33,7 +33,7 @@ export function ErrorMessage({ error }) {
   </div></div>`;
 }
 
-/** Says that something is on its way, but only to those who have to wait for it. @param {{error?: any}} props */
+/** A loading indicator that fades in after a delay, or the error if loading failed. @param {{error?: any}} props */
 export function Loading({ error }) {
   return error ? html`<${ErrorMessage} error=${error} />` : html`<p class="loading">Loading …</p>`;
 }
@@ -52,7 +52,7 @@ export function Command({ children }) {
       setCopied(true);
       setTimeout(() => setCopied(false), 1500);
     } catch {
-      // Browsers allow it only on secure pages. The text can still be selected.
+      // The clipboard API needs a secure context. The text can still be selected.
     }
   };
   return html`<span class="command"><code tabindex="0">${children}</code>
@@ -68,7 +68,7 @@ export function Empty({ title, children, command, small }) {
 }
 
 /**
- * A few values of which one is chosen.
+ * A group of mutually exclusive buttons.
  *
  * @param {{label: string, value: string, options: [string, string][], choose: (value: string) => void}} props
  */

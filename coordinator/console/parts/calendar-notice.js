@@ -1,4 +1,4 @@
-// The next event of the platform team's calendar. The server hands it out at most once a week.
+// The next event of the platform team's calendar. The server returns it at most once a week.
 
 import { html, useEffect, useState } from "../vendor/preact-htm.js";
 import { send } from "../lib/api.js";
@@ -15,7 +15,7 @@ function Place({ place }) {
 export function CalendarNotice() {
   const [event, setEvent] = useState(/** @type {CalendarEvent | undefined} */ (undefined));
   useEffect(() => {
-    // The console works as well without a notice.
+    // The notice is optional, so errors are ignored.
     send("POST", "calendar/notice", { place: "console" }).then((notice) => setEvent(notice.event), () => {});
   }, []);
   if (!event) return null;

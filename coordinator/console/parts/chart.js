@@ -1,4 +1,4 @@
-// One chart of one or many curves.
+// A line chart, drawn with uPlot.
 
 import { html, useEffect, useRef } from "../vendor/preact-htm.js";
 import uPlot from "../vendor/uplot.js";
@@ -14,7 +14,7 @@ import { useTheme } from "../lib/settings.js";
  * @typedef {{by: "step" | "time" | "relative", log: boolean, smoothing: number}} View
  */
 
-/** Up to this number of curves, the values as they were logged are drawn behind the smoothed ones. */
+/** Maximum number of curves for which raw values are drawn behind the smoothed ones. */
 const MAX_RAW_CURVES = 4;
 
 /** @param {string} colour  as `rgb(1, 2, 3)` */
@@ -23,13 +23,13 @@ const translucent = (colour) => colour.replace(/^rgb\((.*)\)$/, "rgba($1, 0.3)")
 /** Text of a position on the x axis. @param {View["by"]} by @param {number} x */
 const position = (by, x) => (by === "step" ? `step ${x}` : by === "time" ? clock(x * 1e6) : duration(x * 1e6));
 
-/** A logarithm has no place for zero and below. @param {(number | null)[]} ys */
+/** Replaces values that a log scale cannot show with gaps. @param {(number | null)[]} ys */
 const positive = (ys) => ys.map((y) => (y !== null && y > 0 ? y : null));
 
-/** Points of a curve for which the smoothing is as chosen. */
+/** Curve length at which the smoothing factor applies unscaled. */
 const REFERENCE_POINTS = 200;
 
-/** Longer curves are smoothed over more points, and short ones hardly, so that all look equally smooth. @param {number} smoothing @param {number} points */
+/** Scales the smoothing factor by curve length, so that all curves look equally smooth. @param {number} smoothing @param {number} points */
 const weight = (smoothing, points) => smoothing ** (REFERENCE_POINTS / Math.max(1, points));
 
 /** @param {Line[]} lines @param {View} view */
@@ -76,8 +76,8 @@ function nonFiniteNote(lines, by) {
 
 /**
  * @param {{lines: Line[], view: View, height: number, width: number, readout: (text: string, index?: number) => void,
- *   chosen: () => string, current: () => Line[]}} wanted
- *   `chosen`: label of the curve at which the reader points elsewhere. `current`: the lines with their newest values
+ *   chosen: () => string, current: () => Line[]}} settings
+ *   `chosen`: label of the curve highlighted by another component. `current`: the lines with their newest values
  */
 function options({ lines, view, height, width, readout, chosen, current }) {
   const [muted, line] = [resolveColour("muted"), resolveColour("line")];
@@ -86,7 +86,7 @@ function options({ lines, view, height, width, readout, chosen, current }) {
   const series = lines.flatMap(({ colour, index, label }) => {
     const stroke = resolveColour(colour);
     const one = { label, stroke, width: 1.5, dash: dashPattern(index), points: { show: false, filter: isolated, size: 4, fill: stroke } };
-    // Behind many curves, the values as they were logged would be a fog.
+    // Raw values would clutter a chart with many curves.
     const faint = { ...one, width: 1, stroke: translucent(stroke), show: lines.length <= MAX_RAW_CURVES };
     return view.smoothing ? [faint, one] : [one];
   });
@@ -110,7 +110,7 @@ function options({ lines, view, height, width, readout, chosen, current }) {
       const offset = Math.abs(chart.valToPos(y, "y") - chart.cursor.top);
       if (offset < distance) [best, distance] = [i, offset];
     });
-    // The value as it was logged stands before the smoothed one.
+    // Each raw series precedes its smoothed series.
     const own = best * each + 1;
     const y = best < 0 ? undefined : chart.data[own][idxs?.[own] ?? idx];
     return readout(best < 0 ? x : `${lines[best]?.label} ${number(y)} · ${x}`, best);
@@ -143,7 +143,7 @@ function nearest(values, at) {
   return at;
 }
 
-/** For people who do not see the chart. @param {string} title @param {Line[]} lines */
+/** Describes a chart for screen readers. @param {string} title @param {Line[]} lines */
 function ariaLabel(title, lines) {
   if (lines.length !== 1) return `${title}: ${lines.length} curves`;
   const { xs = [], ys = [], nonFinite } = lines[0]?.curve ?? {};
@@ -159,7 +159,7 @@ function ariaLabel(title, lines) {
 /**
  * @param {{title: string, lines: Line[], view: View, height?: number, idleText?: string, aimed?: string,
  *   point?: (index?: number) => void}} props
- *   `idleText`: shown while the pointer is elsewhere. `aimed`: label of a curve that stands out. `point`: is told which curve is nearest to the pointer
+ *   `idleText`: shown while the pointer is elsewhere. `aimed`: label of the highlighted curve. `point`: called with the curve nearest to the pointer
  */
 export function Chart({ title, lines, view, height = 180, idleText = "", aimed = "", point }) {
   const theme = useTheme();
@@ -173,11 +173,11 @@ export function Chart({ title, lines, view, height = 180, idleText = "", aimed =
   const drawn = useRef(/** @type {unknown} */ (null));
   const shape = JSON.stringify([lines.map(({ label, colour }) => [label, colour]), view.by, view.log, view.smoothing > 0, theme, height]);
   const isUnderPointer = () => Boolean(root.current?.matches(":hover"));
-  // Written by hand: drawing the page again for each movement of the pointer would be slow.
+  // Updates the DOM directly, because rendering on every pointer move would be slow.
   const readout = (/** @type {string} */ text, /** @type {number | undefined} */ index = undefined) => {
     over.current = Boolean(text);
     if (readoutElement.current) readoutElement.current.textContent = text || latest.current.idleText;
-    // Charts beside this one follow its pointer, and must not choose another curve.
+    // Cursors are synchronised between charts, but only the hovered chart selects a curve.
     const points = Boolean(text) && isUnderPointer();
     if (points || pointed.current) latest.current.point?.(points ? index : undefined);
     pointed.current = points;
@@ -205,7 +205,7 @@ export function Chart({ title, lines, view, height = 180, idleText = "", aimed =
     const before = plot.data[0];
     const zoomed = typeof min === "number" && before.length > 1 && (min > before[0] || max < before.at(-1));
     plot.setData(chartData(lines, view));
-    // New values must not take away the part that somebody looks at.
+    // Preserve the zoom when new values arrive.
     if (zoomed) plot.setScale("x", { min, max });
   }, [lines]);
   useEffect(() => {
@@ -213,7 +213,7 @@ export function Chart({ title, lines, view, height = 180, idleText = "", aimed =
   }, [view.smoothing]);
   useEffect(() => {
     const index = lines.findIndex((line) => line.label === aimed);
-    // Behind each smoothed curve there is its original.
+    // With smoothing, each curve has two series: raw and smoothed.
     if (lines.length > 1) chart.current?.setSeries(index < 0 ? null : (index + 1) * (view.smoothing ? 2 : 1), { focus: true });
   }, [aimed, lines, shape]);
   useEffect(() => {

@@ -1,4 +1,4 @@
-// Chooses the columns of the table of runs.
+// The column picker of the runs table.
 
 import { html, useState } from "../vendor/preact-htm.js";
 import { Icon } from "./icons.js";
@@ -11,7 +11,7 @@ import { Menu } from "./menu.js";
 export function Columns({ columns, choose, automatic, metrics, params }) {
   const [text, setText] = useState("");
   const group = (/** @type {string} */ title, /** @type {string} */ kind, /** @type {string[]} */ keys) => {
-    // A column that was chosen stays in the list when no run shown has it, or it could not be removed.
+    // Always list selected columns, so that they can be removed even if no visible run has them.
     const all = new Set([...columns.filter((column) => column.startsWith(`${kind}.`)).map((column) => column.slice(kind.length + 1)), ...keys]);
     const found = [...all].filter((key) => key.toLowerCase().includes(text.toLowerCase())).slice(0, 200);
     return found.length > 0 && html`<h3>${title}</h3>
@@ -27,6 +27,6 @@ export function Columns({ columns, choose, automatic, metrics, params }) {
       onInput=${(/** @type {any} */ event) => setText(event.target.value)} />
     ${group("Params", "params", params)}
     ${group("Metrics", "metrics", metrics)}
-    ${!automatic && html`<button type="button" class="button quiet" onClick=${() => choose(null)}>Choose for me</button>`}
+    ${!automatic && html`<button type="button" class="button quiet" onClick=${() => choose(null)}>Reset to default</button>`}
   <//>`;
 }

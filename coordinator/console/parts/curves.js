@@ -1,4 +1,4 @@
-// The charts of one run, grouped as its metrics are named: `train/loss` and `train/accuracy` stand together.
+// The charts of one run, grouped by metric prefix such as `train/`.
 
 import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact-htm.js";
 import { useCurve, useSeen } from "../lib/curves.js";
@@ -56,7 +56,7 @@ function EnlargedChart({ run, name, latest, close }) {
         <div class="actions wrap">${controls}
           <button class="button quiet square" aria-label="Close" onClick=${() => dialog.current?.close()}><${Icon} name="close" /></button></div></div>
       <${Metric} run=${run} name=${name} latest=${latest} view=${view} colour="c0" height=${Math.min(560, innerHeight - 220)} maxPoints=${LARGE_CHART_POINTS} />
-      <p class="muted">Drag over a part to see it larger. Double-click to see everything.</p>
+      <p class="muted">Drag to zoom. Double-click to reset.</p>
     </div>
   </dialog>`;
 }
@@ -64,7 +64,7 @@ function EnlargedChart({ run, name, latest, close }) {
 /** Up to this number, charts need no headings. */
 const MAX_UNGROUPED_CHARTS = 12;
 
-/** How a model does comes before how it got there. @param {string} key */
+/** Sort key: evaluation metrics first, then losses, then the rest. @param {string} key */
 const rank = (key) => (/val|test|eval|acc|f1|auc/i.test(key) ? 0 : /loss/i.test(key) ? 1 : 2);
 
 /** @param {string[]} keys @returns {[string, string[]][]} */
@@ -77,12 +77,12 @@ export function groupMetrics(keys) {
     const group = cut > 0 && (!few || key.startsWith("system/")) ? key.slice(0, cut) : "";
     groups.set(group, [...(groups.get(group) ?? []), key]);
   }
-  // What the machines did comes last: it explains the curves above.
+  // System metrics come last.
   const order = (/** @type {string} */ group) => (group === "system" ? 2 : group ? 1 : 0);
   return [...groups].sort(([a], [b]) => order(a) - order(b));
 }
 
-/** As agents name what they measure: `system/gpu_3_power_usage_watts`, with `member_1/` for a distributed run. */
+/** Matches GPU metrics such as `system/gpu_3_power_usage_watts`, with `member_1/` for a distributed run. */
 const GPU_METRIC = /^system\/(?:member_(\d+)\/)?gpu_(\d+)_(.+)$/;
 /** @type {Record<string, string>} */
 const GPU_METRIC_TITLES = { utilization_percentage: "GPU utilization, %", memory_usage_megabytes: "GPU memory, MB", power_usage_watts: "GPU power, W" };
@@ -95,8 +95,8 @@ function Devices({ run, metrics, view }) {
     const [, member, device, quantity = ""] = GPU_METRIC.exec(key) ?? [];
     if (!device) continue;
     const entries = charts.get(quantity) ?? [];
-    const label = `${member ? `member ${member} ` : ""}GPU ${device}`;
-    // Agents measure every few seconds. Reading the curves again each time would cost more than it shows.
+    const label = `${member ? `rank ${member} ` : ""}GPU ${device}`;
+    // Agents sample every few seconds, so refetch only when the series has grown by about 19 %.
     entries.push({ id: key, run, key, label, index: entries.length, state: String(Math.floor(Math.log2(latest.count + 1) * 4)) });
     charts.set(quantity, entries);
   }
@@ -112,9 +112,9 @@ export function Curves({ run, metrics, live, waits }) {
   if (!keys.length) {
     if (waits) return null;
     return html`<${Empty} title=${live ? "No metrics yet" : "This run has recorded no metrics"} command=${'run.log_metrics({"loss": loss})'}>
-      Two lines in the script draw its curves here.<//>`;
+      Log metrics in your script to see charts here.<//>`;
   }
-  // A single value is no curve. It is shown as the number that it is.
+  // Metrics with a single value are shown as numbers instead of charts.
   const single = keys.filter((key) => metrics[key]?.count === 1).sort();
   const found = keys.filter((key) => !single.includes(key) && !GPU_METRIC.test(key) && key.toLowerCase().includes(text.toLowerCase()));
   const groups = groupMetrics(found);
@@ -128,7 +128,7 @@ export function Curves({ run, metrics, live, waits }) {
     </div>
     ${single.length > 0 && html`<dl class="facts results">${single.filter((key) => !key.startsWith("system/")).map((key) => html`<div><dt>${key}</dt><dd>${number(metrics[key]?.value)}</dd></div>`)}</dl>`}
     ${groups.map(([group, members]) => html`<section key=${group}>
-      ${group && html`<h2>${group === "system" ? "Devices and machine" : group}</h2>`}
+      ${group && html`<h2>${group === "system" ? "System" : group}</h2>`}
       <div class="charts">${group === "system" && html`<${Devices} run=${run} metrics=${metrics} view=${view} />`}${members.map((name) => html`<div class="tile" key=${name}>
         <${Metric} run=${run} name=${name} latest=${metrics[name]} view=${view} colour=${group === "system" ? "c9" : `c${index++ % 9}`} />
         <button class="button quiet square enlarge" title="Enlarge" aria-label="Enlarge ${name}" onClick=${() => setLarge(name)}><${Icon} name="wide" /></button>

@@ -1,4 +1,4 @@
-// What a run was started with, and each attempt to execute it.
+// The details tab of a run: its spec and its attempts.
 
 import { html } from "../vendor/preact-htm.js";
 import { duration, plain } from "../lib/format.js";
@@ -7,7 +7,7 @@ import { Status } from "./icons.js";
 
 /** @import { RunView, TrackedRun } from "../lib/types.js" */
 
-/** As a shell would need it. @param {string[]} command */
+/** Quotes a command for a POSIX shell. @param {string[]} command */
 const shellQuote = (command) => command.map((part) => (/^[\w@%+=:,./-]+$/.test(part) ? part : `'${part.replaceAll("'", "'\\''")}'`)).join(" ");
 
 /** @param {{title: string, values: Record<string, unknown>}} props */
@@ -34,7 +34,7 @@ export function Details({ run, tracked }) {
       ${Boolean(tracked?.models.length) && html`<section><h2>Models</h2><ul>${tracked?.models.map((model) => html`<li><a href="#/models/${model.name}">${model.name} v${model.version}</a></li>`)}</ul></section>`}
     </div>
     ${run && run.attempts.length > 0 && html`<section><h2>Attempts</h2><div class="scroll"><table>
-      <thead><tr><th>#</th><th>State</th><th>Where</th><th>Started</th><th class="right">Duration</th><th>End</th></tr></thead>
+      <thead><tr><th>#</th><th>State</th><th>Placement</th><th>Started</th><th class="right">Duration</th><th>Result</th></tr></thead>
       <tbody>${[...run.attempts].reverse().map((one) => html`<tr>
         <td>${one.number}</td><td><${Status} state=${one.state} /></td>
         <td>${one.members.map((member) => `${member.node}${member.devices.length ? ` GPU ${member.devices.map((device) => device.index).join(", ")}` : ""}`).join("; ")}</td>

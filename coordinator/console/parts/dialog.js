@@ -1,4 +1,4 @@
-// Asks before something is changed, and says what came of it. One window serves all pages.
+// The confirmation dialog and the toast that all pages share.
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { ErrorMessage } from "./basics.js";
@@ -6,7 +6,7 @@ import { ErrorMessage } from "./basics.js";
 /**
  * @typedef {{title: string, text?: any, button: string, danger?: boolean, reason?: string,
  *   run: (reason: string) => Promise<unknown>, done?: string}} Confirmation
- *   `reason`: label of a field for one. `done`: what to say afterwards
+ *   `reason`: label of the reason input. `done`: toast shown on success
  */
 
 /** @type {(question: Confirmation) => void} */
@@ -19,7 +19,7 @@ export const confirmAction = (confirmation) => open(confirmation);
 /** @param {string} text */
 export const showToast = (text) => show(text);
 
-/** Belongs in the frame, once. */
+/** Renders the dialog and the toast. Mount it once, in the layout. */
 export function DialogHost() {
   const [confirmation, setConfirmation] = useState(/** @type {Confirmation | undefined} */ (undefined));
   const [error, setError] = useState(/** @type {any} */ (undefined));

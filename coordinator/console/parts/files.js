@@ -1,4 +1,4 @@
-// Files that a run has kept: pictures and tables are shown, the others can be downloaded.
+// The artifacts of a run, with previews of images, tables and text.
 
 import { html, useEffect, useState } from "../vendor/preact-htm.js";
 import { fetchOk } from "../lib/api.js";
@@ -10,7 +10,7 @@ import { Icon } from "./icons.js";
 
 /** @import { Artifact } from "../lib/types.js" */
 
-/** Larger files are only loaded when somebody downloads them. */
+/** Larger files can only be downloaded. */
 const MAX_PREVIEW_BYTES = 8 << 20;
 const MAX_PREVIEW_ROWS = 100;
 
@@ -69,7 +69,7 @@ function TextPreview({ file }) {
 export function Files({ files }) {
   const [open, setOpen] = useState("");
   if (!files.length) {
-    return html`<${Empty} title="No files" command=${'run.log_artifact("confusion.png")'}>Pictures, tables and other files that the script keeps appear here.<//>`;
+    return html`<${Empty} title="No files" command=${'run.log_artifact("confusion.png")'}>Images, tables and other artifacts of the run appear here.<//>`;
   }
   const small = (/** @type {Artifact} */ file) => file.size_bytes <= MAX_PREVIEW_BYTES;
   const pictures = files.filter((file) => /\.(png|jpe?g|gif|webp)$/i.test(file.path) && small(file));

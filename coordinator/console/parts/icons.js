@@ -1,4 +1,4 @@
-// Drawings of 16 by 16, as lines in the colour of the text.
+// 16×16 line icons in the current text colour.
 
 import { html } from "../vendor/preact-htm.js";
 
@@ -35,7 +35,7 @@ export function Logo() {
 }
 
 const RING = "M8 14A6 6 0 1 0 8 2a6 6 0 0 0 0 12";
-/** Every state of a run, a node or a release belongs to one of a few kinds, which look alike everywhere. */
+/** Maps the states of runs, nodes and releases to icon styles. */
 const KINDS = /** @type {Record<string, string>} */ ({
   running: "running", assigned: "running", preparing: "running", stopping: "running", starting: "running",
   validating: "running", promoting: "running", retiring: "running",
@@ -54,7 +54,7 @@ const SHAPES = {
   ended: `${RING}M5 8h6`,
 };
 
-/** @param {{state: string, label?: any, only?: boolean}} props  `only` shows no text, which is then read out */
+/** @param {{state: string, label?: any, only?: boolean}} props  `only` hides the label, except from screen readers */
 export function Status({ state, label, only }) {
   const kind = KINDS[state] ?? "ended";
   const text = label ?? state.replaceAll("-", " ");

@@ -1,5 +1,4 @@
-// The log of a run, followed while it runs. Text is appended to the page as it arrives, and the oldest is dropped, so
-// that a log of any length costs the same.
+// The log viewer. It appends streamed text and drops the oldest, so memory use is bounded.
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { apiUrl, encodeSegment } from "../lib/api.js";
@@ -11,7 +10,7 @@ import { ErrorMessage } from "./basics.js";
 const MAX_CHUNKS = 400;
 const CHUNK_LENGTH = 16_384;
 
-/** Colours and movements of the cursor are for terminals. @param {string} text */
+/** Removes ANSI escape sequences, and text overwritten by a carriage return. @param {string} text */
 export function stripAnsi(text) {
   return text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]/g, "").replace(/[^\n\r]*\r(?!\n)(?=[^\n])/g, "");
 }
@@ -38,7 +37,7 @@ export function Log({ run }) {
     const flush = () => {
       timer = undefined;
       const atEnd = element.scrollHeight - element.scrollTop - element.clientHeight < 40;
-      // Only what can still be seen is put into the page.
+      // Skip text that would be dropped immediately.
       const text = stripAnsi(buffered.slice(-MAX_CHUNKS * CHUNK_LENGTH));
       buffered = "";
       for (let at = 0; at < text.length; at += CHUNK_LENGTH) element.append(text.slice(at, at + CHUNK_LENGTH));
@@ -61,9 +60,9 @@ export function Log({ run }) {
   return html`
     ${(attempts.length > 1 || members > 1) && html`<div class="toolbar">
       ${attempts.length > 1 && select("Attempt", attempt, setAttempt, [[0, "Last attempt"], ...attempts.map((one) => /** @type {[number, string]} */ ([one, `Attempt ${one}`]))])}
-      ${members > 1 && select("Member", member, setMember, Array.from({ length: members }, (_, rank) => [rank, `Member ${rank}`]))}
+      ${members > 1 && select("Rank", member, setMember, Array.from({ length: members }, (_, rank) => [rank, `Rank ${rank}`]))}
     </div>`}
     <${ErrorMessage} error=${error} />
-    ${empty && !error && html`<p class="muted log-empty">${run.ended_us ? "The program has written nothing." : "Nothing written yet."}</p>`}
+    ${empty && !error && html`<p class="muted log-empty">${run.ended_us ? "The run produced no output." : "No output yet."}</p>`}
     <pre class="log" ref=${box} tabindex="0" aria-label="Log" hidden=${empty}></pre>`;
 }

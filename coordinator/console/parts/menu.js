@@ -1,4 +1,4 @@
-// A button that opens a sheet beneath it. It closes with Escape, with a click elsewhere, or when the focus leaves it.
+// A dropdown menu. It closes on Escape, on a click outside, or when it loses focus.
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 

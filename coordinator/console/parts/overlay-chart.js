@@ -15,7 +15,7 @@ import { Chart } from "./chart.js";
  *   `index`: chooses the colour. `state`: the curve is read again when it changes
  */
 
-/** Points of one chart, shared by its curves. */
+/** Point budget of a chart, divided among its curves. */
 const MAX_CHART_POINTS = 20_000;
 const MAX_CURVE_POINTS = 1000;
 

@@ -1,4 +1,4 @@
-// Shows which settings of a sweep lead to which result. Dragging along an axis keeps only the runs that pass there.
+// A parallel coordinates plot of params and results. Dragging along an axis filters the runs.
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { axis, ticks, matchesBrushes, position } from "../lib/parallel.js";
@@ -26,7 +26,7 @@ export function ParallelCoordinates({ rows, columns, metric, direction, point, a
     if (root.current) observer.observe(root.current);
     return () => observer.disconnect();
   }, []);
-  // On a phone it is wider than the page, and can be moved.
+  // On narrow screens the plot scrolls horizontally.
   const labelWidths = axes.map((each) => 14 + CHARACTER_WIDTH * Math.min(MAX_LABEL, Math.max(0, ...ticks(each).map(([, text]) => text.length))));
   const [left, right] = [Math.max(SIDE, labelWidths[0] ?? 0), Math.max(SIDE, labelWidths.at(-1) ?? 0)];
   const width = Math.max(availableWidth, left + right + (all.length - 1) * Math.max(120, ...labelWidths));
@@ -42,9 +42,9 @@ export function ParallelCoordinates({ rows, columns, metric, direction, point, a
     const good = at === undefined ? 0 : !direction ? 0.5 : direction === "lower" ? 1 - at : at;
     return { one, positions, good, passes: matchesBrushes(positions, brushes) };
   });
-  // The best ones are drawn last, above the others.
+  // Draw the best runs last, so that they are on top.
   lines.sort((a, b) => a.good - b.good);
-  return html`<div class="scroll" ref=${root}><svg class="parallel" width=${width} height=${HEIGHT} role="group" aria-label="Settings and results of ${rows.length} runs">
+  return html`<div class="scroll" ref=${root}><svg class="parallel" width=${width} height=${HEIGHT} role="group" aria-label="Parameters and results of ${rows.length} runs">
     ${lines.map(({ one, positions, good, passes: matches }) => {
       const path = positions.map((at, index) => (at === undefined ? "" : `${x(index).toFixed(1)},${y(at).toFixed(1)}`)).filter(Boolean);
       return html`<a key=${one.id} href=${link(`runs/${encodeURIComponent(one.id)}`)} aria-label=${`${one.name} ${one.id}`} tabindex="-1">
@@ -70,10 +70,10 @@ export function ParallelCoordinates({ rows, columns, metric, direction, point, a
             setBrushes((before) => ({ ...before, [index]: [Math.min(from, at) - 0.01, Math.max(from, at) + 0.01] }));
           }}
           onPointerUp=${(/** @type {any} */ event) => {
-            // A click without a movement takes the mark away.
+            // A click without a drag clears the brush.
             if (drag.current && Math.abs(pointerPosition(event) - drag.current.from) < 0.015) setBrushes(({ [index]: _, ...rest }) => rest);
             drag.current = null;
-          }}><title>Drag to keep only runs that pass here, click to keep all</title></rect>
+          }}><title>Drag to filter runs, click to clear</title></rect>
       </g>`;
     })}
   </svg></div>`;

@@ -11,7 +11,7 @@ import { Status } from "./icons.js";
 
 /** @import { Row } from "../lib/rows.js" */
 
-/** So many fill a screen. The others follow once these are painted. */
+/** Rows in the first render, enough to fill a screen. The rest follow after the first paint. */
 const FIRST_ROWS = 30;
 const LIVE = new Set(["running", "assigned", "preparing", "stopping"]);
 
@@ -31,7 +31,7 @@ class RunRow extends Component {
   render() {
     const { one, columns, isSelected, select } = /** @type {LineProps} */ (this.props);
     return html`<tr aria-selected=${isSelected ? "true" : undefined}>
-      <td class="tick"><input type="checkbox" checked=${isSelected} aria-label="Tick ${one.id}"
+      <td class="tick"><input type="checkbox" checked=${isSelected} aria-label="Select ${one.id}"
         onClick=${(/** @type {MouseEvent} */ event) => select(one.id, event.shiftKey)} /></td>
       <td class="name"><div>
         <${Status} state=${one.state} only label=${one.detail ? `${one.state}: ${one.detail}` : one.state} />
@@ -54,7 +54,7 @@ class RunRow extends Component {
 /** @param {{name: string, id: string, column: string, down: boolean, right?: boolean}} props */
 function SortHeader({ name, id, column, down, right }) {
   const isSorted = column === id;
-  // Larger first for what isSelected better when larger; a second click turns the order round, a third ends it.
+  // The first click sorts best first, the second reverses the order, and the third clears it.
   const first = id.startsWith("metrics.") && directionOf(id.slice("metrics.".length), read("directions")) === "lower" ? "" : " desc";
   const now = isSorted ? (down ? " desc" : "") : undefined;
   const next = now === undefined ? `${id}${first}` : now === first ? `${id}${first ? "" : " desc"}` : undefined;
@@ -89,7 +89,7 @@ export function RunsTable({ rows, columns, selected, select, column, down, dim }
   const head = { column, down };
   return html`<div class="scroll ${dim ? "dim" : ""}"><table class="rows runs">
     <thead><tr>
-      <th class="tick"><input type="checkbox" aria-label="Tick all" checked=${all} onClick=${() => select(all ? [] : rows.map((each) => each.id))} /></th>
+      <th class="tick"><input type="checkbox" aria-label="Select all" checked=${all} onClick=${() => select(all ? [] : rows.map((each) => each.id))} /></th>
       <${SortHeader} name="Run" id="name" ...${head} />
       ${columns.map((id) => html`<${SortHeader} key=${id} name=${id.replace(/^\w+\./, "")} id=${id} right ...${head} />`)}
       <${SortHeader} name="User" id="user" ...${head} />

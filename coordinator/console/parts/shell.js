@@ -1,4 +1,4 @@
-// What stands around every page: navigation, who is signed in, and the way in.
+// The page layout with its navigation, and the login page.
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { get, send } from "../lib/api.js";
@@ -53,7 +53,7 @@ export function Layout({ whoami, leave, children }) {
       <a class="skip" href="#main" onClick=${(/** @type {Event} */ event) => {
         event.preventDefault();
         main.current?.focus();
-      }}>Skip to the page</a>
+      }}>Skip to content</a>
       <a class="brand" href="#/runs"><${Logo} />platform</a>
       <nav aria-label="Pages">
         ${NAV_ITEMS.map(([place, name]) => html`<a href="#/${place}" aria-current=${place === current ? "page" : undefined} title=${`${name} (g ${keyOf(place ?? "")})`}>
@@ -74,7 +74,7 @@ export function Layout({ whoami, leave, children }) {
 export function Login({ enter, error: initialError }) {
   const [error, setError] = useState(initialError);
   const [busy, setBusy] = useState(false);
-  // Where a sign-on begins: undefined until the server has answered, null if it has no provider.
+  // The SSO start URL: undefined while loading, null if no provider is configured.
   const [start, setStart] = useState(/** @type {string | null | undefined} */ (undefined));
   const field = useRef(/** @type {HTMLInputElement | null} */ (null));
   const link = useRef(/** @type {HTMLAnchorElement | null} */ (null));

@@ -7,24 +7,24 @@ test("durations have two units at most", () => {
   for (const [us, text] of cases) assert.equal(duration(us), text);
 });
 
-test("times are told from now", () => {
+test("formats relative times", () => {
   const now = 1e15;
   const cases = [[now - 1e6, "now"], [now - 90e6, "1m ago"], [now + 7300e6, "in 2h"], [now - 3 * 86400e6, "3d ago"]];
   for (const [us, text] of cases) assert.equal(ago(us, now), text);
 });
 
-test("numbers have four digits that matter", () => {
+test("numbers have four significant digits", () => {
   const cases = [[0, "0"], [0.123456, "0.1235"], [1234.5678, "1235"], [0.00001234, "1.23e-5"], [123456, "123456"], [1e9, "1e9"], [-0.5, "-0.5"], ["NaN", "NaN"], [undefined, ""], [0.001, "0.001"]];
   for (const [value, text] of cases) assert.equal(number(value), text);
 });
 
-test("small amounts are not zero, and unknown currencies are no error", () => {
+test("formats tiny amounts and unknown currencies", () => {
   assert.match(money(1000, "USD"), /^<.*0.01/);
   assert.match(money(12_345_678_900, "USD"), /12.?346/);
   assert.match(money(5e6, "gold"), /5.00 gold/);
 });
 
-test("values and sizes", () => {
+test("formats params and byte sizes", () => {
   assert.equal(plain(true), "true");
   assert.equal(plain([1, 2]), "[1,2]");
   assert.equal(bytes(0), "0 B");
@@ -32,7 +32,7 @@ test("values and sizes", () => {
   assert.equal(bytes(20 * 2 ** 20), "20 MiB");
 });
 
-test("compared metrics get the digits that tell them apart", () => {
+test("compared metrics get enough digits to differ", () => {
   const values = [0.912341, 0.912349, "NaN", undefined];
   assert.deepEqual(values.map(distinctFormatter(values)), ["0.91234", "0.91235", "NaN", ""]);
 });

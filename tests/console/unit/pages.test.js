@@ -7,7 +7,7 @@ import { axis, ticks, matchesBrushes, position } from "../../../coordinator/cons
 import { link, parse } from "../../../coordinator/console/lib/route.js";
 import { byVersion } from "../../../coordinator/console/lib/traffic.js";
 
-test("axes are linear, logarithmic or made of names", () => {
+test("axes are linear, logarithmic or categorical", () => {
   assert.equal(axis("depth", [2, 4]).kind, "linear");
   const rate = axis("lr", [0.1, 0.001, 0.01]);
   assert.equal(rate.kind, "log");
@@ -22,7 +22,7 @@ test("axes are linear, logarithmic or made of names", () => {
   }
 });
 
-test("a line passes if it crosses every marked part", () => {
+test("a line must cross every brushed range", () => {
   assert.ok(matchesBrushes([0.2, 0.9], { 1: [0.8, 1] }));
   assert.ok(!matchesBrushes([0.2, undefined], { 1: [0.8, 1] }));
 });
@@ -54,18 +54,18 @@ test("a spreadsheet reads names as text", () => {
   assert.equal(new TextDecoder("utf-16le").decode(file), `"'=1+1"\t"a ""b"", c"\t="2026-11"\t-5\t=12500000/1000000\r\n`);
 });
 
-test("pictures are known by their content", () => {
+test("detects image types by content", () => {
   assert.equal(imageType(new Uint8Array([0x89, 0x50, 0x4e, 0x47])), "image/png");
   assert.equal(imageType(new TextEncoder().encode("RIFF....WEBP")), "image/webp");
   assert.equal(imageType(new TextEncoder().encode("<svg onload=alert(1)>")), undefined);
 });
 
-test("separated values may be quoted, with separators and lines in them", () => {
+test("parses quoted CSV cells with separators and newlines", () => {
   assert.deepEqual(parseDelimited('a,b\r\n"x,""y""\n",2\n', ",", 10), [["a", "b"], ['x,"y"\n', "2"]]);
   assert.equal(parseDelimited("1\n2\n3", ",", 2).length, 2);
 });
 
-test("devices of a node that does not answer are unhealthy, whatever they said last", () => {
+test("GPUs of a lost node are unhealthy regardless of their last sample", () => {
   const device = { runs: ["run-1"], utilization_percent: 80 };
   assert.equal(deviceState({ state: "ready" }, device), "busy");
   assert.equal(deviceState({ state: "lost" }, device), "unhealthy");
@@ -75,7 +75,7 @@ test("devices of a node that does not answer are unhealthy, whatever they said l
   assert.equal(first.node, "b");
 });
 
-test("addresses keep names with slashes, and survive what people type", () => {
+test("parses current, legacy and malformed routes", () => {
   const { page, id, query } = parse(link("runs/run-1", { tab: "log", none: undefined }));
   assert.deepEqual([page, id, query.get("tab")], ["runs", "run-1", "log"]);
   assert.equal(parse("").page, "runs");

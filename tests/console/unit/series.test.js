@@ -9,7 +9,7 @@ test("a curve has ascending positions, and the newest value of a step that was l
   assert.deepEqual(curve(points, "step"), { xs: [0, 1, 2], ys: [1, 20, 30], hasRepeats: true });
 });
 
-test("values that are no numbers are gaps", () => {
+test("non-finite values become gaps", () => {
   assert.deepEqual(curve([point(0, "NaN"), point(1, 2)], "step").ys, [null, 2]);
 });
 
@@ -24,7 +24,7 @@ test("smoothing keeps constants, gaps, and the first value", () => {
   assert.equal(smooth(same, 0), same);
 });
 
-test("thinning keeps ends and spikes, and about as many points as asked for", () => {
+test("downsampling keeps endpoints, spikes and gaps", () => {
   const xs = Array.from({ length: 100_000 }, (_, x) => x);
   const ys = xs.map((x) => Math.sin(x / 5000));
   ys[31_337] = 99;

@@ -1,4 +1,4 @@
-// Records runs for the walk by the public API, as the SDK would: no GPU and no training is needed.
+// Creates test data through the public API, as the SDK would, without GPUs or training.
 
 import { createHash, randomBytes } from "node:crypto";
 import { deflateSync } from "node:zlib";
@@ -15,7 +15,7 @@ export function client(url, token) {
   };
 }
 
-/** A small picture, made here because the repository should hold no binary files for it. */
+/** Generates a small PNG, to avoid a binary fixture. */
 function picture() {
   const size = 64;
   const rows = Buffer.concat(Array.from({ length: size }, (_, y) => Buffer.from([0, ...Array.from({ length: size }, (_, x) => (x ^ y) * 4)])));

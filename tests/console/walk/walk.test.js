@@ -17,7 +17,7 @@ const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 const SIZES = { wide: { width: 1360, height: 860 }, phone: { width: 390, height: 800 } };
 
 const model = `walk-${randomBytes(4).toString("hex")}`;
-/** What must never happen, on any page. */
+/** Browser errors and external requests seen so far. Must stay empty. */
 const faults = [];
 let browser;
 let page;
@@ -26,7 +26,7 @@ let other;
 let runs;
 let job;
 
-/** Charts and tables are there once nothing is being read any more. */
+/** Navigates to a page and waits for `selector`. */
 async function open(hash, selector) {
   await page.evaluate((next) => {
     location.hash = next;
@@ -50,7 +50,7 @@ before(async () => {
   page = await context.newPage();
   page.setDefaultTimeout(60_000);
   page.on("console", (message) => {
-    // Only asking shows whether a program has recorded something, and the browser reports the answer that it has not.
+    // The browser logs an expected 404 for a run that has no tracking data.
     const isAbsent = /\/v1\/tracking\/run-\d+$/.test(message.location().url) && message.text().includes("404");
     if (message.type() === "error" && !isAbsent) faults.push(`${message.text()} ${message.location().url}`);
   });
@@ -69,7 +69,7 @@ after(async () => {
   if (other) await call("DELETE", `tokens/${other.id}`).catch(() => {});
 });
 
-test("a wrong token is refused with a reason, the right one leads to the runs", async () => {
+test("login rejects an invalid token and accepts a valid one", async () => {
   await page.goto(`${url}/`);
   await page.fill("input[name=token]", "wrong");
   await page.click("text=Sign in");
@@ -128,9 +128,9 @@ test("NaN leaves a gap in a curve, with a note", async () => {
   assert.deepEqual(await drawn.jsonValue(), { inGap: false });
 });
 
-test("a sweep is ticked and compared", async () => {
+test("a sweep is selected and compared", async () => {
   await open("#/runs?where=tags.project = 'walk'", "table.runs tbody tr");
-  for (const run of runs) await page.check(`input[aria-label="Tick ${run}"]`);
+  for (const run of runs) await page.check(`input[aria-label="Select ${run}"]`);
   await page.click("text=Compare");
   await page.waitForSelector(".parallel polyline");
   assert.equal(await page.locator(".parallel polyline").count(), runs.length);
@@ -146,7 +146,7 @@ test("a release is approved", async () => {
   assert.equal(approvals.find((one) => one.model === model).state, "approved");
 });
 
-test("a run is stopped after a question", async () => {
+test("a run is stopped after confirmation", async () => {
   await open(`#/runs/${job}`, "text=Stop");
   await page.click("button:has-text('Stop')");
   await page.fill("dialog input", "the walk is over");
@@ -154,7 +154,7 @@ test("a run is stopped after a question", async () => {
   await page.waitForSelector("h1 .status:has-text('cancelled')");
 });
 
-test("a node is kept free, emptied and used again", async () => {
+test("a node is cordoned, drained and uncordoned", async () => {
   const { nodes } = await call("GET", "nodes");
   await open(`#/cluster/${nodes[0].name}`, "button:text-is('Cordon')");
   for (const [button, state] of [["Cordon", "cordoned"], ["Drain", "draining"]]) {
@@ -162,7 +162,7 @@ test("a node is kept free, emptied and used again", async () => {
     await page.click(`dialog >> button:text-is('${button}')`);
     await page.waitForSelector(`h1 .status:has-text('${state}')`);
   }
-  await page.click("text=Allow new runs");
+  await page.click("text=Uncordon");
   await page.waitForSelector("h1 .status:has-text('ready')");
 });
 
@@ -193,4 +193,4 @@ test("every page is accessible, light and dark, wide and on a phone", async () =
   assert.deepEqual(found, []);
 });
 
-test("nothing has failed, and no other host was asked", () => assert.deepEqual(faults, []));
+test("no browser errors or external requests occurred", () => assert.deepEqual(faults, []));
