@@ -10,15 +10,15 @@ OURS = ("Gateway", "Replica")
 
 def main(model: str) -> None:
     """Each figure is the median of the turns."""
-    turns: dict[int, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
+    rounds: dict[int, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
     for line in map(json.loads, sys.stdin):
         if "clients" in line:
-            turns[line["clients"]][line["server"]].append(line)
+            rounds[line["clients"]][line["server"]].append(line)
         elif "error" in line:
             print(line["error"], file=sys.stderr)
-    for clients, servers in turns.items():
+    for clients, servers in rounds.items():
         rates, p99s = (
-            {server: statistics.median(turn[key] for turn in lines) for server, lines in servers.items()}
+            {server: statistics.median(result[key] for result in lines) for server, lines in servers.items()}
             for key in ("requests_per_s", "p99_ms")
         )
         best = max(rates.keys() - set(OURS), key=rates.__getitem__)
@@ -26,7 +26,7 @@ def main(model: str) -> None:
         for ours in (server for server in OURS if server in servers):
             case = {"bench": "serving_peers", "model": model, "server": ours, "clients": clients}
             figure = {"value": rates[ours], "unit": "requests/s", "p99_ms": p99s[ours]}
-            counts = {key: sum(turn[key] for turn in servers[ours]) for key in ("errors", "checked", "wrong")}
+            counts = {key: sum(result[key] for result in servers[ours]) for key in ("errors", "checked", "wrong")}
             print(json.dumps({**case, **figure, **counts, **peer, "ratio": round(rates[ours] / rates[best], 2)}))
 
 

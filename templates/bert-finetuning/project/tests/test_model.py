@@ -36,7 +36,7 @@ class DataTest(unittest.TestCase):
             with self.subTest(name):
                 self.assertEqual(self.read(content), ROWS)
 
-    def test_says_what_is_wrong(self) -> None:
+    def test_reports_invalid_files(self) -> None:
         for content, message in FAULTS.items():
             with self.subTest(message), self.assertRaisesRegex(TableError, message):
                 self.read(content)

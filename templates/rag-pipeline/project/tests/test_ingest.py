@@ -36,13 +36,13 @@ class IngestTest(unittest.TestCase):
         (self.folder / "good.txt").write_text("text")
         (self.folder / "bad.txt").write_bytes(b"caf\xe9 au lait")
         (self.folder / "empty.md").write_text("# Only a heading\n")
-        with contextlib.redirect_stderr(io.StringIO()) as said:
+        with contextlib.redirect_stderr(io.StringIO()) as stderr:
             passages = read_passages(self.folder, 600)
         self.assertEqual([passage.document for passage in passages], ["good.txt"])
-        self.assertIn("left out bad.txt", said.getvalue())
-        self.assertIn("left out empty.md", said.getvalue())
+        self.assertIn("left out bad.txt", stderr.getvalue())
+        self.assertIn("left out empty.md", stderr.getvalue())
 
-    def test_a_folder_without_documents_is_refused(self) -> None:
+    def test_rejects_folder_without_documents(self) -> None:
         for folder, message in ((self.folder / "none", "no folder"), (self.folder, "no text")):
             with self.subTest(message), self.assertRaisesRegex(DocumentError, message):
                 read_passages(folder, 600)

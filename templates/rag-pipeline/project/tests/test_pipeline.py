@@ -13,7 +13,7 @@ PASSAGES = [
 ]
 
 
-class Words:
+class FakeEmbedder:
     """Texts are as similar as they have words in common."""
 
     known = ("year", "deposit", "sunday", "euros")
@@ -24,52 +24,52 @@ class Words:
         return vectors / np.linalg.norm(vectors, axis=1, keepdims=True)
 
 
-class Says:
+class FakeLLM:
     """An LLM that always writes the same."""
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self.asked = ""
+        self.prompt = ""
 
     def write(self, messages: list) -> str:
-        self.asked = messages[-1]["content"]
+        self.prompt = messages[-1]["content"]
         return self.text
 
 
 def answer(question: str, text: str) -> dict:
-    return Pipeline(Words(), Says(text), PASSAGES, least_similarity=0.3).answer(question)
+    return Pipeline(FakeEmbedder(), FakeLLM(text), PASSAGES, least_similarity=0.3).answer(question)
 
 
 class PipelineTest(unittest.TestCase):
     def test_the_llm_gets_the_most_similar_passages_and_the_question(self) -> None:
-        llm = Says("")
-        Pipeline(Words(), llm, PASSAGES).answer("How many euros is the deposit?")
-        self.assertTrue(llm.asked.startswith("Deposit\nThe deposit is 50 euros"))
-        self.assertIn("36 euros", llm.asked)
-        self.assertNotIn("Sunday", llm.asked)
-        self.assertTrue(llm.asked.endswith("How many euros is the deposit?"))
+        llm = FakeLLM("")
+        Pipeline(FakeEmbedder(), llm, PASSAGES).answer("How many euros is the deposit?")
+        self.assertTrue(llm.prompt.startswith("Deposit\nThe deposit is 50 euros"))
+        self.assertIn("36 euros", llm.prompt)
+        self.assertNotIn("Sunday", llm.prompt)
+        self.assertTrue(llm.prompt.endswith("How many euros is the deposit?"))
 
-    def test_a_quotation_becomes_its_sentence_with_its_only_source(self) -> None:
+    def test_expands_quotation_to_its_sentence(self) -> None:
         expected = {
             "answer": "The deposit is 50 euros for a bicycle.",
             "sources": [{"document": "fees.md", "section": "Deposit"}],
         }
         self.assertEqual(answer("How many euros is the deposit?", "50 euros"), expected)
 
-    def test_a_quotation_of_several_sentences_stays_with_its_only_source(self) -> None:
+    def test_long_quotation_cites_one_source(self) -> None:
         result = answer("How many euros is a year?", PASSAGES[0].text)
         self.assertEqual(result["answer"], PASSAGES[0].text)
         self.assertEqual([one["section"] for one in result["sources"]], ["Fees"])
 
-    def test_a_part_of_a_number_is_no_quotation(self) -> None:
+    def test_partial_number_is_not_a_quotation(self) -> None:
         self.assertEqual(answer("How many euros is a year?", "6 euros")["answer"], "6 euros")
 
-    def test_an_answer_in_own_words_names_all_passages(self) -> None:
+    def test_paraphrase_cites_all_passages(self) -> None:
         result = answer("How many euros is a year?", "You pay 36 euros each year.")
         self.assertEqual(result["answer"], "You pay 36 euros each year.")
         self.assertEqual([one["section"] for one in result["sources"]], ["Fees", "Deposit"])
 
-    def test_what_the_documents_do_not_say(self) -> None:
+    def test_unanswerable_question_has_no_sources(self) -> None:
         for question, text in (("Who is the mayor?", "Ada"), ("Which year?", "Unanswerable.")):
             with self.subTest(question):
                 self.assertEqual(answer(question, text), {"answer": UNKNOWN, "sources": []})

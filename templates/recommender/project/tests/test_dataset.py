@@ -32,7 +32,7 @@ class DatasetTest(unittest.TestCase):
         _, items, times = self.read("\n".join(lines))
         self.assertEqual((items[1], str(times[1])), ("0001", "2025-01-31T00:00:00"))
 
-    def test_what_cannot_be_used_is_refused(self) -> None:
+    def test_rejects_invalid_files(self) -> None:
         good = "user,item,time\n" + "\n".join(f"{user},{item},2025-01-01" for user, item, _ in ROWS)
         cases = {
             "": "has no rows",

@@ -24,12 +24,12 @@ class RecommenderTest(unittest.TestCase):
         self.assertGreaterEqual(min(second), 30)
         self.assertTrue(set(first).isdisjoint(self.items[self.users == 3].tolist()))
 
-    def test_unknown_users_get_an_answer_too(self) -> None:
+    def test_unknown_users_get_recommendations(self) -> None:
         answer = self.model.predict([12345])
         self.assertEqual(answer.shape, (1, 5))
         self.assertEqual(len(set(answer[0].tolist())), 5)
 
-    def test_an_answer_does_not_depend_on_who_else_is_asked_for(self) -> None:
+    def test_predictions_are_independent_of_batch(self) -> None:
         together = self.model.predict(list(range(80)))
         self.assertEqual(together[50].tolist(), self.model.predict([50])[0].tolist())
 

@@ -39,7 +39,7 @@ class DatasetTest(unittest.TestCase):
         _, labels = read_dataset(self.path, "injury")
         self.assertEqual(labels.tolist(), ["None", "Severe"] * 10)
 
-    def test_what_cannot_be_used_is_refused(self) -> None:
+    def test_rejects_invalid_files(self) -> None:
         good = "size,sold\n" + "1,yes\n2,no\n" * 10
         cases = {
             "": "has no rows",

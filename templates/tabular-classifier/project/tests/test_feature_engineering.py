@@ -22,7 +22,7 @@ class FeaturesTest(unittest.TestCase):
     def setUp(self) -> None:
         self.features = Features(dates=("ordered", "delivered")).fit(TABLE)
 
-    def test_numbers_dates_and_categories_are_told_apart(self) -> None:
+    def test_detects_column_types(self) -> None:
         self.assertEqual(self.features.numbers_, ["age"])
         self.assertEqual(list(self.features.dates_), ["ordered", "delivered"])
         self.assertEqual(self.features.categories_, {"color": ["blue", "red"]})
@@ -40,7 +40,7 @@ class FeaturesTest(unittest.TestCase):
         self.assertTrue(pd.isna(made["age"]))
         self.assertTrue(self.features.transform(TABLE)["color"].isna()[2])
 
-    def test_a_table_without_usable_columns_is_refused(self) -> None:
+    def test_rejects_table_without_usable_columns(self) -> None:
         with self.assertRaisesRegex(ValueError, "nothing can be learned"):
             Features().fit(TABLE[["id", "constant"]])
 

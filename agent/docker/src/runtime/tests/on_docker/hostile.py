@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 
-stranger, other_file, most_threads = int(sys.argv[1]), sys.argv[2], int(sys.argv[3])
+host_pid, other_file, max_threads = int(sys.argv[1]), sys.argv[2], int(sys.argv[3])
 libc = ctypes.CDLL(None, use_errno=True)
 NEW_USER_NAMESPACE = 0x10000000
 
@@ -26,14 +26,14 @@ def fork_bomb():
     """Threads count as processes do, and are cheaper for whoever runs this test."""
     threading.stack_size(64 << 10)
     forever = threading.Event()
-    for _ in range(most_threads + 1):
+    for _ in range(max_threads + 1):
         threading.Thread(target=forever.wait, daemon=True).start()
 
 
 tries = {
     "mount": lambda: system_call(libc.mount(b"none", b"/tmp", b"tmpfs", 0, None)),
     "take a user namespace": lambda: system_call(libc.unshare(NEW_USER_NAMESPACE)),
-    "signal a process of the node": lambda: os.kill(stranger, 0),
+    "signal a process of the node": lambda: os.kill(host_pid, 0),
     "read the files of another run": lambda: open(other_file).read(),
     "speak to the engine": lambda: connect("/var/run/docker.sock"),
     "change the image": lambda: open("/usr/planted", "w"),
