@@ -1,4 +1,4 @@
-"""Reads the lines of a serving bench, and prints ours beside the best peer's for each number of clients."""
+"""Reads serving benchmark results, and compares the platform with the best peer for each number of clients."""
 
 import json
 import statistics
@@ -9,7 +9,7 @@ OURS = ("Gateway", "Replica")
 
 
 def main(model: str) -> None:
-    """Each figure is the median of the turns."""
+    """Each figure is the median of the rounds."""
     rounds: dict[int, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
     for line in map(json.loads, sys.stdin):
         if "clients" in line:

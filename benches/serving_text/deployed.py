@@ -1,6 +1,6 @@
 """Runs a serving bench with its transformer deployed: `deployed.py BENCH.py ARGUMENTS...`.
 
-The bench itself deploys the forest alone. All that differs here is what its `Gateway` registers and deploys.
+The bench itself deploys only the forest. This script changes what its `Gateway` registers and deploys.
 """
 
 from __future__ import annotations

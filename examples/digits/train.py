@@ -1,6 +1,6 @@
 """A real training run: a small neural network that reads handwritten digits.
 
-The data comes with scikit-learn. The platform takes the lines that say `platform` or `run`.
+The data comes with scikit-learn. Only the lines that use `platform` or `run` are specific to the platform.
 """
 
 from sklearn.datasets import load_digits

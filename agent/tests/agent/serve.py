@@ -1,7 +1,7 @@
-"""A server for the tests: answers on the socket of the contract as the file `answer` beside it says.
+"""A mock model server on PLATFORM_SERVE_SOCKET, controlled by the file `answer`.
 
-`503`, `200`: that status. `hang`: never. `die`: the process ends with 3. After SIGTERM it answers on until there
-is a file `drained`.
+`503` or `200` returns that status, `hang` never responds, and `die` exits with 3. After SIGTERM, it keeps serving
+until the file `drained` exists.
 """
 
 import http.server
@@ -32,7 +32,7 @@ class Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
     daemon_threads = True
 
 
-# Before there is another thread: a handler would run in the first one alone, which a signal to another does not wake.
+# Block SIGTERM before starting threads: a signal delivered to another thread would not wake the main one.
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
 server = Server(os.environ["PLATFORM_SERVE_SOCKET"], Handler)
 threading.Thread(target=server.serve_forever, daemon=True).start()

@@ -167,7 +167,7 @@ def main() -> None:
 
         logits = torch.from_numpy(trainer.predict(trainer.eval_dataset).predictions)
         scores, answers = logits.softmax(dim=1).max(dim=1)
-        # Replicas compare their answers with these; fewer than 100 say too little.
+        # Reference data for drift detection, which needs at least 100 rows.
         drift = {
             "reference": [row.text for row in test],
             "reference_answers": [

@@ -1,4 +1,4 @@
-"""The models that the assistant asks: one compares texts by meaning, the other writes."""
+"""The assistant's embedding model and LLM."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ ANSWER_SECONDS = 50  # the platform's gateway waits for a minute
 
 
 class LocalModel:
-    """A model that is saved together with its files, so that whoever loads it downloads nothing."""
+    """A model that is pickled with its files, so that loading it needs no download."""
 
     def __init__(self, source: str) -> None:
         """Takes a folder, or a name on Hugging Face."""
@@ -46,7 +46,7 @@ class LocalModel:
         return {name: (self.folder / name).read_bytes() for name in needed}
 
     def __setstate__(self, files: dict[str, bytes]) -> None:
-        # The model is loaded when it is first used: before, its files are in memory as well.
+        # Load the model lazily, because its files are still in memory at this point.
         self.temporary = TemporaryDirectory()
         self.folder = Path(self.temporary.name)
         for name, content in files.items():
@@ -93,12 +93,12 @@ class LocalLLM(LocalModel):
         tokens = tokens.to(self.model.device)
         written = self.model.generate(**tokens, max_new_tokens=ANSWER_TOKENS, do_sample=False)[0]
         if is_chat:
-            written = written[tokens["input_ids"].shape[1] :]  # it repeats what it was given
+            written = written[tokens["input_ids"].shape[1] :]  # strip the prompt
         return self.tokenizer.decode(written, skip_special_tokens=True)
 
 
 class RemoteLLM:
-    """A model of another service, asked by OpenAI's API."""
+    """An LLM behind an OpenAI-compatible API."""
 
     def __init__(self, url: str, model: str, key: str | None) -> None:
         self.url = url.rstrip("/") + "/chat/completions"
@@ -115,4 +115,4 @@ class RemoteLLM:
                 return json.load(answer)["choices"][0]["message"]["content"]
         except HTTPError as error:
             reason = error.read(500).decode(errors="replace")
-            raise OSError(f"{self.url} answers {error.code}: {reason}") from None
+            raise OSError(f"{self.url} returned {error.code}: {reason}") from None

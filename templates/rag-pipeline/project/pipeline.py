@@ -25,7 +25,7 @@ class Pipeline:
     Args:
         embedder: Has `embed(texts)`, which returns a vector of length 1 for each text.
         llm: Has `write(messages)`, which returns the next message of a conversation.
-        passages: All that is known.
+        passages: The corpus to search.
         count: Passages that the LLM gets with a question.
         least_similarity: Passages that are less similar to the question are left out.
     """

@@ -1,4 +1,4 @@
-"""Measures recommendations by what the users took afterwards."""
+"""Evaluates recommendations against the users' later interactions."""
 
 from __future__ import annotations
 

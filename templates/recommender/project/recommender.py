@@ -1,4 +1,4 @@
-"""The registered model: takes user ids and answers with the best items for each."""
+"""The registered model: takes user ids and returns the best items for each."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Recommender(BaseEstimator):
     """Retrieves candidates and ranks them by the probability that the user takes them next.
 
     Args:
-        recommendations: Items in each answer.
+        recommendations: Items in each response.
         candidates: Items that each method of retrieval passes on to the ranking.
         recommend_again: Whether to recommend what the user has had already.
         ranking_share: Newest interactions from which the ranking learns.
@@ -78,7 +78,7 @@ class Recommender(BaseEstimator):
     def _recommend(self, users: list[object]) -> np.ndarray:
         retriever = self.retriever_
         rows, items, features = retriever.retrieve(users)
-        # Popular items fill the answer where there are too few candidates.
+        # Popular items pad the result where there are too few candidates.
         scores = np.tile(retriever.popularity - 2, (len(users), 1))
         if not self.recommend_again:
             scores[retriever.histories(users)[0].nonzero()] = -3
@@ -89,5 +89,5 @@ class Recommender(BaseEstimator):
 
 
 def batches(users: list[object]) -> list[list[object]]:
-    """Parts that are scored together: all items of a batch are in memory at once."""
+    """Splits users into batches, which bounds the memory for item scores."""
     return [users[start : start + BATCH] for start in range(0, len(users), BATCH)]

@@ -22,7 +22,7 @@ DAY = np.timedelta64(1, "D")
 
 
 class Retriever:
-    """Scores items by what other users had together with a user's items.
+    """Scores items by their co-occurrence with a user's items.
 
     Args:
         candidates: Items that each method of retrieval contributes for a user.
@@ -57,7 +57,7 @@ class Retriever:
         self.history = sparse.csr_matrix((np.ones(len(users)), (user_at, item_at)), shape=shape)
         self.history.data[:] = 1.0
         newest = np.zeros(shape[0], dtype=int)
-        newest[user_at] = item_at  # of several, the last one stays
+        newest[user_at] = item_at  # the last assignment wins
         self.newest = sparse.csr_matrix((np.ones(shape[0]), (range(shape[0]), newest)), shape=shape)
 
         self.similarity = self._similar_items(normalize(self.history, axis=0))
@@ -99,7 +99,7 @@ class Retriever:
         return chosen @ self.history, chosen @ self.newest
 
     def retrieve(self, users: list[object]) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-        """Returns candidates as places in `users`, places in `items`, and their features."""
+        """Returns candidates as indexes into `users`, indexes into `items`, and their features."""
         history, newest = self.histories(users)
         had = history.toarray() > 0
         neighbour = (history @ self.similarity).toarray()

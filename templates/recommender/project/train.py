@@ -49,7 +49,7 @@ def main() -> None:
     with platform.training_run(name=config["project_name"]) as run:
         run.log_params({**config, "interactions": len(users)})
 
-        # The model is measured as it is used: it knows the past, and is asked about the future.
+        # Split by time: train on older interactions and evaluate on newer ones.
         split = int(len(users) * (1 - config["test_share"]))
         model.fit(users[:split], items[:split], times[:split])
         metrics = compute_metrics(model, users[split:], items[split:])
@@ -62,7 +62,7 @@ def main() -> None:
         known = list(dict.fromkeys(users[::-1].tolist()))
         for user, answer in zip(known[:3], model.predict(known[:3]).tolist()):
             print(f"for {json.dumps(user)}: {', '.join(map(str, answer))}")
-        # Drift can only be told from the distribution of at least 100 answers.
+        # Drift detection needs at least 100 reference rows.
         version = run.register_model(
             model,
             config["project_name"],

@@ -108,7 +108,7 @@ def main() -> None:
         run.log_artifact(FOLDER / "report.txt")
         run.log_artifact(FOLDER / "example.json")
 
-        # Drift can only be told from the distribution of at least 100 rows.
+        # Drift detection needs at least 100 reference rows.
         reference = train_x if len(train_x) >= 100 else None
         example = table.example(example, unused=list(features.unused_))
         version = run.register_model(

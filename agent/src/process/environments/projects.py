@@ -1,7 +1,7 @@
-"""Takes the projects of a run's folder out of an environment that other runs share, and says which they are.
+"""Removes a run's local projects from a shared environment, and lists them.
 
-Their code differs from run to run, and what they depend on seldom does: each run has them installed on top.
-Arguments: the environment's folder of packages, and the folder of the run.
+Their code changes between runs but their dependencies rarely do, so each run installs them in its own layer.
+Arguments: the environment's site-packages, and the run's working directory.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ from importlib import metadata
 
 
 def folder_of(distribution: metadata.Distribution) -> "tuple[str, bool]":
-    """Where its source lies, if it is a folder, and whether it is imported from there."""
+    """Returns the source folder, if any, and whether the install is editable."""
     origin = json.loads(distribution.read_text("direct_url.json") or "{}")
     if "dir_info" not in origin:
         return "", False
@@ -24,7 +24,7 @@ def folder_of(distribution: metadata.Distribution) -> "tuple[str, bool]":
 
 
 def remove(distribution: metadata.Distribution) -> None:
-    """Removes its files, and the folders that are empty without them: Python would import those."""
+    """Removes a package's files and empty folders, which Python would import as namespace packages."""
     for file in distribution.files or []:
         path = pathlib.Path(str(distribution.locate_file(file)))
         if path.name == "METADATA":

@@ -1,4 +1,4 @@
-"""Tests of the data's reader, and of the trained model, which `platform deploy` lays at MODEL_PATH."""
+"""Tests the data reader, and the trained model that `platform deploy` puts at MODEL_PATH."""
 
 from __future__ import annotations
 

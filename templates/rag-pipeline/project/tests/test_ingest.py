@@ -1,4 +1,4 @@
-"""Documents are split where their sections and sentences end, and none stops the others."""
+"""Tests how documents are split, and that unreadable ones are skipped."""
 
 import contextlib
 import io

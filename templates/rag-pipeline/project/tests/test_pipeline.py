@@ -1,4 +1,4 @@
-"""Answers come from the passages that fit the question, and name them; words stand in for the models."""
+"""Tests retrieval and citations, with fake models."""
 
 import unittest
 
@@ -14,7 +14,7 @@ PASSAGES = [
 
 
 class FakeEmbedder:
-    """Texts are as similar as they have words in common."""
+    """A bag-of-words embedder."""
 
     known = ("year", "deposit", "sunday", "euros")
 
@@ -25,7 +25,7 @@ class FakeEmbedder:
 
 
 class FakeLLM:
-    """An LLM that always writes the same."""
+    """An LLM that returns a fixed text."""
 
     def __init__(self, text: str) -> None:
         self.text = text

@@ -1,4 +1,4 @@
-"""Files as people have them are read right, or refused in a sentence that helps."""
+"""Tests that common CSV dialects are read, and that invalid files give clear errors."""
 
 import tempfile
 import unittest

@@ -42,7 +42,7 @@ def tls() -> ssl.SSLContext:
 
 
 class Webhook(BaseHTTPRequestHandler):
-    """Answers as the file ``answer`` says: with a status, or ``never``."""
+    """Responds with the status in the file ``answer``, or hangs if it contains ``never``."""
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["content-length"])).decode()

@@ -1,4 +1,4 @@
-"""A workload that tries whatever it must not be able to do, and says how far it came."""
+"""A workload that attempts forbidden operations and prints the outcome of each."""
 
 import ctypes
 import os
@@ -23,7 +23,7 @@ def connect(path):
 
 
 def fork_bomb():
-    """Threads count as processes do, and are cheaper for whoever runs this test."""
+    """Uses threads, which count against the process limit but are cheaper."""
     threading.stack_size(64 << 10)
     forever = threading.Event()
     for _ in range(max_threads + 1):
