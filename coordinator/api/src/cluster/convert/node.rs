@@ -113,7 +113,7 @@ pub fn node_view(node: &Node, seen: Option<&NodeSeen>) -> NodeView {
 mod tests {
     use super::*;
     use coordinator_admission::NodeDescription;
-    use platform_spec::NodeName;
+    use platform_spec::{NodeName, PoolName};
 
     #[test]
     fn a_node_that_takes_no_runs_and_is_dead_does_not_look_alive() {
