@@ -127,7 +127,7 @@ class Uploader:
                 explanation = f"records {reached + 1} to {sequence - 1} are not in the journal"
                 lines.append((sequence - 1, "lost", _lost(reached + 1, sequence - 1, explanation)))
             if len(line) > MAX_LINE_BYTES:
-                explanation = f"the record has {len(line)} bytes, and the limit is {MAX_LINE_BYTES}; log it in parts"
+                explanation = f"the record has {len(line)} bytes, at most {MAX_LINE_BYTES}; log it in parts"
                 kind, line = "lost", _lost(sequence, sequence, explanation)
             lines.append((sequence, kind, line))
             reached = sequence
@@ -226,7 +226,7 @@ class Uploader:
                 if rejection.status in (401, 403):
                     raise
                 # The caller substitutes a `lost` record, so that later records are not blocked.
-                return f"the upload of {entry.get('path')!r} was rejected: {rejection.message}"
+                return f"the bytes of {entry.get('path')!r} were refused: {rejection.message}"
             except FileNotFoundError:
                 notify(f"run {self.run}: the file {entry.get('path')!r} is no longer in the spool")
         return None
