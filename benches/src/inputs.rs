@@ -1,7 +1,7 @@
 //! What benches feed the state with: the smallest run, and nodes of eight GPUs.
 
 use coordinator_admission::NodeDescription;
-use coordinator_admission::workload::WorkloadSpec;
+use platform_spec::WorkloadSpec;
 use serde_json::json;
 
 /// GPUs of each node.

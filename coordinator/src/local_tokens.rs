@@ -2,7 +2,6 @@
 
 use crate::config::CoordinatorConfig;
 use crate::error::CoordinatorError;
-use coordinator_admission::policy::Role;
 use coordinator_core::access::Token;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::{Event, State};
@@ -10,7 +9,7 @@ use coordinator_driver::{DriverHandle, now_us};
 use coordinator_services::credentials::member::Member;
 use coordinator_services::credentials::secrets::{hash_secret, token_id, token_secret};
 use coordinator_services::private_files::{FileError, write_private};
-use platform_spec::{LEADER, TenantName, UserName};
+use platform_spec::{LEADER, Role, TenantName, UserName};
 use std::io::ErrorKind;
 use std::path::Path;
 

@@ -1,14 +1,10 @@
 //! Messages between processes: the agent protocol (gRPC) and the HTTP/JSON types.
 //!
-//! Depends on none of our crates, and holds no behaviour but what (de)serialises. Architecture
-//! invariant: these types stop at the edges (`coordinator::api`, `agent::session`, the CLI); inside,
-//! each crate has its own.
+//! Types that the replicated state or the database also use are declared in `platform_spec`. The others stop at the
+//! edges: the API, the agent's session and the command line.
 
 pub mod frames;
 pub mod http;
-pub mod images;
-pub mod interpreter;
-pub mod loader;
 
 /// The agent protocol, generated from `proto/platform/agent/v1/agent.proto`.
 #[allow(missing_docs, clippy::all)]

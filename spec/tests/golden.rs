@@ -3,23 +3,14 @@
 //! Each file in `golden/` has `input:` lines, each followed by what the code makes of it. `UPDATE_GOLDEN=1` rewrites the
 //! files. A changed `json:` or `msgpack:` line breaks released data or clients.
 
-use coordinator_admission::DeviceWiring;
-use coordinator_admission::policy::{Justification, Policy};
-use coordinator_admission::releases::Override;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::people::NoteKind;
-use coordinator_core::runs::MemberPhase;
-use coordinator_core::sso::SignOnSettings;
-use coordinator_core::support::Buddy;
+use platform_spec::estimates::Outlook;
+use platform_spec::tracking::{ModelVersion, Point, Progress};
+use platform_spec::*;
 use schemars::transform::{RecursiveTransform, Transform};
 use schemars::{JsonSchema, Schema};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
-
-#[allow(unused)]
-#[path = "../../proto/src/http/mod.rs"]
-mod http;
 
 fn path(name: &str) -> String {
     format!("tests/golden/{name}.txt")
@@ -73,19 +64,19 @@ fn stored<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str) {
 
 #[test]
 fn wire_encodings_are_unchanged() {
-    wire::<http::RunSpec>("run_spec");
-    wire::<http::PolicyView>("policy");
-    wire::<http::SignOnPolicy>("sso");
-    wire::<http::JustificationView>("justification");
-    wire::<http::OverrideView>("override");
-    wire::<http::BuddyView>("buddy");
-    wire::<Vec<http::NoteSubject>>("note_kind");
-    wire::<http::ModelVersionView>("model_version");
-    wire::<http::MetricPoint>("point");
-    wire::<http::Progress>("progress");
-    wire::<http::OffPlatformTotal>("off_platform");
-    wire::<http::HistorySpell>("history_attempt");
-    wire::<http::OutlookView>("start_estimate");
+    wire::<RunSpec>("run_spec");
+    wire::<PolicyView>("policy");
+    wire::<SignOnPolicy>("sso");
+    wire::<Justification>("justification");
+    wire::<Override>("override");
+    wire::<Buddy>("buddy");
+    wire::<Vec<NoteKind>>("note_kind");
+    wire::<ModelVersion>("model_version");
+    wire::<Point>("point");
+    wire::<Progress>("progress");
+    wire::<OffPlatformTotal>("off_platform");
+    wire::<Spell>("history_attempt");
+    wire::<Outlook>("start_estimate");
 }
 
 #[test]
@@ -97,7 +88,6 @@ fn stored_encodings_are_unchanged() {
     stored::<Override>("override");
     stored::<Buddy>("buddy");
     stored::<Vec<NoteKind>>("note_kind");
-    stored::<DeviceWiring>("topology");
     stored::<Vec<MemberPhase>>("member_phase");
 }
 
@@ -106,5 +96,81 @@ fn stored_encodings_are_unchanged() {
 fn debug_text_of_the_policy_is_unchanged() {
     check("stored/policy_debug", "", |policy: Policy| {
         format!("debug: {policy:?}")
+    });
+}
+
+/// The second input of a file sets every field, to the same values in `wire/` and `stored/`.
+fn full<T: DeserializeOwned>(name: &str) -> T {
+    serde_json::from_str(&inputs(name)[1]).unwrap()
+}
+
+fn minimal<T: DeserializeOwned>(name: &str) -> T {
+    serde_json::from_str(&inputs(name)[0]).unwrap()
+}
+
+fn read_policy(wire: PolicyView, before: &Policy) -> Result<Policy, InvalidValue> {
+    Policy::from_wire(wire, before, |name| {
+        Ok(Zone {
+            name: name.to_owned(),
+            offsets: vec![(0, 32_400)],
+        })
+    })
+}
+
+#[test]
+fn conversions_carry_every_field() {
+    let (mut wire, stored): (RunSpec, WorkloadSpec) =
+        (full("wire/run_spec"), full("stored/run_spec"));
+    assert_eq!(WorkloadSpec::from_wire(wire.clone()).unwrap(), stored);
+    // Responses spell out the default condition.
+    wire.after[0].push_str(":ok");
+    assert_eq!(RunSpec::from(&stored), wire);
+
+    let (wire, stored): (_, Policy) = (full("wire/policy"), full("stored/policy"));
+    assert_eq!(PolicyView::from(&stored), wire);
+    assert_eq!(read_policy(wire, &Policy::default()), Ok(stored));
+
+    let (wire, stored): (_, SignOnSettings) = (full("wire/sso"), full("stored/sso"));
+    assert_eq!(SignOnPolicy::from(&stored), wire);
+    assert_eq!(SignOnSettings::from_wire(wire), Ok(stored));
+}
+
+#[test]
+fn conversions_keep_defaults() {
+    let spec = WorkloadSpec::from_wire(minimal("wire/run_spec"));
+    assert_eq!(spec, Ok(minimal("stored/run_spec")));
+    let response = include_str!("golden/wire/default_policy.json");
+    assert_eq!(json(&PolicyView::from(&Policy::default())), response.trim());
+}
+
+#[test]
+fn optional_settings_survive_a_request_that_omits_them() {
+    let before: Policy = full("stored/policy");
+    let request = PolicyView {
+        gpu_memory_reserve_mib: None,
+        priority_classes: None,
+        serving: None,
+        fault_responses: None,
+        default_image: None,
+        package_indexes: None,
+        runs: None,
+        time_zone: None,
+        finance: None,
+        ..(&before).into()
+    };
+    assert_eq!(read_policy(request, &before), Ok(before));
+}
+
+#[test]
+fn invalid_values_are_explained() {
+    let text = |error: InvalidValue| {
+        let allowed = error.allowed.as_deref().unwrap_or("-");
+        format!("error: {error}\nallowed: {allowed}")
+    };
+    check("invalid/run_spec", "", |spec| {
+        text(WorkloadSpec::from_wire(spec).unwrap_err())
+    });
+    check("invalid/policy", "", |policy| {
+        text(read_policy(policy, &Policy::default()).unwrap_err())
     });
 }

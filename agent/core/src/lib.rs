@@ -15,7 +15,7 @@ pub use lease::Lease;
 pub use member::HANGS_AFTER;
 pub use model::{
     Assignment, Device, End, Exit, GrantedDevice, Intent, Key, MemberReport, Now, Observation,
-    Signal, State, StopCause, Wiring, Workload,
+    Signal, StopCause, Wiring, Workload,
 };
 pub use platform_spec::{FEATURE_LEVEL, LaunchOptions, Warning, WarningSignal};
 pub use reconcile::{Core, Desired, HeldMemory, MemoryCap, StaleSession};

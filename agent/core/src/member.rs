@@ -2,9 +2,10 @@
 
 use crate::action::Action;
 use crate::model::{
-    Assignment, End, Exit, Intent, MemberReport, Now, Observation, Signal, State, StopCause,
+    Assignment, End, Exit, Intent, MemberReport, Now, Observation, Signal, StopCause,
 };
 use core::time::Duration;
+use platform_spec::MemberPhase;
 
 /// SIGKILL is sent again after this long: a process in an uninterruptible wait dies only afterwards,
 /// and a signal lost with a connection to the launcher must not be the last.
@@ -117,7 +118,7 @@ impl Member {
         let mut report = MemberReport {
             key: self.assignment.key,
             epoch: self.assignment.epoch,
-            state: State::Assigned,
+            state: MemberPhase::Assigned,
             detail: String::new(),
             end: None,
             message: String::new(),
@@ -131,16 +132,16 @@ impl Member {
             Phase::Preparing {
                 detail: Some(detail),
             } => {
-                report.state = State::Preparing;
+                report.state = MemberPhase::Preparing;
                 report.detail.clone_from(detail);
             }
             Phase::Starting => {
-                report.state = State::Preparing;
+                report.state = MemberPhase::Preparing;
                 report.detail = "starting".to_owned();
             }
-            Phase::Running { .. } => report.state = State::Running,
+            Phase::Running { .. } => report.state = MemberPhase::Running,
             Phase::Ended { end, message } => {
-                report.state = State::Ended;
+                report.state = MemberPhase::Ended;
                 report.end = Some(end.clone());
                 report.message.clone_from(message);
             }

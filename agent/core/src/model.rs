@@ -3,7 +3,7 @@
 //! Serialisable because an assignment is also the agent's durable record (`assignment.json`).
 
 use core::net::IpAddr;
-use platform_spec::{LaunchOptions, Warning, WarningSignal};
+use platform_spec::{LaunchOptions, MemberPhase, Warning, WarningSignal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -303,19 +303,6 @@ pub enum Observation {
     },
 }
 
-/// State of a member as reported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
-    /// Taken, nothing done yet.
-    Assigned,
-    /// Fetching, unpacking, installing.
-    Preparing,
-    /// The workload lives.
-    Running,
-    /// It never will again.
-    Ended,
-}
-
 /// Why a member ended, as reported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
@@ -355,10 +342,10 @@ pub struct MemberReport {
     /// Epoch of its allocation.
     pub epoch: u64,
     /// Where it stands.
-    pub state: State,
+    pub state: MemberPhase,
     /// What the node does while preparing.
     pub detail: String,
-    /// With [`State::Ended`].
+    /// With [`MemberPhase::Ended`].
     pub end: Option<End>,
     /// For the user.
     pub message: String,
@@ -368,7 +355,7 @@ pub struct MemberReport {
     pub checkpointed_us: Option<u64>,
     /// Where it is to be asked, while it serves and is ready; else empty.
     pub endpoint: String,
-    /// With [`State::Ended`]: how long this node held it; absent where nobody measured that.
+    /// With [`MemberPhase::Ended`]: how long this node held it; absent where nobody measured that.
     pub held_us: Option<u64>,
 }
 

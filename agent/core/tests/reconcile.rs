@@ -2,8 +2,9 @@
 
 use agent_core::{
     Action, Assignment, Core, Desired, End, Exit, Intent, Key, Lease, MemberReport, Now,
-    Observation, Signal, State, StopCause, Warning, WarningSignal, Workload,
+    Observation, Signal, StopCause, Warning, WarningSignal, Workload,
 };
+use platform_spec::MemberPhase;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -154,7 +155,7 @@ fn a_warning_comes_once_that_long_before_the_limit_and_not_to_what_is_stopping()
 #[test]
 fn a_run_is_prepared_started_reported_and_forgotten_only_when_told() {
     let mut core = running(assignment(1), 10);
-    assert_eq!(report(&mut core, 11).unwrap().state, State::Running);
+    assert_eq!(report(&mut core, 11).unwrap().state, MemberPhase::Running);
     assert_eq!(
         core.observe(key(1), exited(3), at(20)),
         vec![Action::Ended(key(1))]
@@ -205,9 +206,9 @@ fn an_end_is_reported_until_it_is_acknowledged_and_again_on_a_new_session() {
     assert_eq!(core.next_report(at(14)), None);
     let (again, members) = core.next_report(at(13 + 4 * SECOND)).unwrap();
     assert_eq!(first, again);
-    assert_eq!(members[0].state, State::Ended);
+    assert_eq!(members[0].state, MemberPhase::Ended);
     let held = core.hello();
-    assert_eq!(held[0].state, State::Ended);
+    assert_eq!(held[0].state, MemberPhase::Ended);
     let (sequence, _) = core.next_report(at(14 + 4 * SECOND)).unwrap();
     core.acknowledged(sequence);
     assert_eq!(core.next_report(at(100 * SECOND)), None);
@@ -362,7 +363,7 @@ fn states_between_two_batches_coalesce_into_the_last() {
     core.observe(key(1), exited(0), at(12));
     let (_, members) = core.next_report(at(13)).unwrap();
     assert_eq!(members.len(), 1);
-    assert_eq!(members[0].state, State::Ended);
+    assert_eq!(members[0].state, MemberPhase::Ended);
 }
 
 #[test]
@@ -684,7 +685,7 @@ fn what_a_full_wish_does_not_name_is_stopped_and_then_forgotten() {
 fn an_adopted_member_that_never_started_waits_for_the_word() {
     let mut core = Core::new(1, None);
     assert_eq!(core.adopt(assignment(1), None, None, at(1)), vec![]);
-    assert_eq!(core.hello()[0].state, State::Assigned);
+    assert_eq!(core.hello()[0].state, MemberPhase::Assigned);
     assert_eq!(
         core.desired(wish(vec![assignment(1)]), at(2)).unwrap(),
         vec![Action::Prepare(key(1))]

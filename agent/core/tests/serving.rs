@@ -1,9 +1,10 @@
 //! Where a workload that serves is to be asked, from its first good answer to its end.
 
 use agent_core::{
-    Action, Assignment, Core, Desired, Exit, Intent, Key, Now, Observation, Signal, State,
-    StopCause, Workload,
+    Action, Assignment, Core, Desired, Exit, Intent, Key, Now, Observation, Signal, StopCause,
+    Workload,
 };
+use platform_spec::MemberPhase;
 use proptest::prelude::*;
 
 const SECOND: u64 = 1_000_000;
@@ -155,7 +156,7 @@ fn an_agent_that_takes_over_tells_of_it_in_its_first_word() {
     let held = core.hello();
     assert_eq!(
         (held[0].state, held[0].endpoint.as_str()),
-        (State::Running, PLACE)
+        (MemberPhase::Running, PLACE)
     );
 
     // One that was being stopped drains: it is open to nobody.

@@ -2,12 +2,13 @@
 
 use agent_core::{
     Assignment, Desired, Device, End, GrantedDevice, Intent, Key, LaunchOptions, MemberReport,
-    State, Warning, WarningSignal, Workload,
+    Warning, WarningSignal, Workload,
 };
 use agent_telemetry::health::Faults;
 use agent_telemetry::off_platform::OffPlatform;
 use agent_telemetry::{DeviceCondition, DeviceSample, Quantity, Sample};
 use platform_proto::agent as wire;
+use platform_spec::MemberPhase;
 
 pub(crate) fn key_to_wire(key: Key) -> wire::MemberKey {
     wire::MemberKey {
@@ -120,10 +121,10 @@ fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
 /// The latest word about one member, and how its caps are enforced.
 pub fn report(report: MemberReport, enforcement: String) -> wire::MemberReport {
     let state = match report.state {
-        State::Assigned => wire::MemberState::Assigned,
-        State::Preparing => wire::MemberState::Preparing,
-        State::Running => wire::MemberState::Running,
-        State::Ended => wire::MemberState::Ended,
+        MemberPhase::Assigned => wire::MemberState::Assigned,
+        MemberPhase::Preparing => wire::MemberState::Preparing,
+        MemberPhase::Running => wire::MemberState::Running,
+        MemberPhase::Ended => wire::MemberState::Ended,
     };
     let mut message = wire::MemberReport {
         key: Some(key_to_wire(report.key)),

@@ -4,11 +4,12 @@ use super::activity::Fingerprint;
 use super::event::Event;
 use super::state::Supervisor;
 use crate::session::convert;
-use agent_core::{Key, MemberReport, State};
+use agent_core::{Key, MemberReport};
 use agent_host::clock;
 use agent_runtime::attempt::Attempt;
 use platform_proto::agent as wire;
 use platform_proto::agent::agent_message::Message as Up;
+use platform_spec::MemberPhase;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,7 +20,9 @@ impl Supervisor {
         let held = self.core.hello();
         // The new session reports these ends again, and the coordinator then waits for their uploads. The message that the
         // uploads are complete may have been lost with the previous session, or have gone to another leader.
-        let ended = held.iter().filter(|report| report.state == State::Ended);
+        let ended = held
+            .iter()
+            .filter(|report| report.state == MemberPhase::Ended);
         let uploaded = ended.filter(|report| !self.unsent.contains(&report.key));
         self.drained.extend(uploaded.map(|report| report.key));
         let held = held
@@ -111,7 +114,7 @@ impl Supervisor {
     }
 
     fn to_wire(&self, mut report: MemberReport) -> wire::MemberReport {
-        if report.state != State::Ended {
+        if report.state != MemberPhase::Ended {
             let taken_us = self
                 .core
                 .assignment(report.key)
@@ -120,7 +123,7 @@ impl Supervisor {
             report.held_us = taken_us.map(|taken_us| now_us.saturating_sub(taken_us));
         }
         let enforcement = match (report.state, self.core.assignment(report.key)) {
-            (State::Running, Some(assignment)) => {
+            (MemberPhase::Running, Some(assignment)) => {
                 let runtime = self.runtime_of(assignment);
                 let own = runtime.map(|runtime| runtime.enforcement(assignment));
                 let parts = [self.cap_enforcement(assignment), own];

@@ -4,14 +4,12 @@
 
 use anyhow::Context as _;
 use coordinator_admission::NodeDescription;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::Trial;
 use coordinator_scheduler::forecast::{Durations, outlook};
 use platform_benches::print;
-use platform_spec::{PoolName, RunId, TenantName, UserName};
+use platform_spec::{PoolName, RunId, TenantName, UserName, WorkloadSpec};
 use serde_json::json;
 use std::time::Duration;
 

@@ -5,12 +5,11 @@
 //! sees how the cost grows. One coordinator's log on a real disk, without its network.
 
 use anyhow::{Context as _, Result};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
 use coordinator_driver::{DriverConfig, DriverHandle, start};
 use platform_benches::{node, print, spec, three_sizes};
-use platform_spec::{RunId, TenantName, UserName};
+use platform_spec::{RunId, TenantName, UserName, WorkloadSpec};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

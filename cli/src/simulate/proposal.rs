@@ -2,10 +2,9 @@
 
 use cli_client::parse;
 use cli_output::failure::{Failure, read_text};
-use coordinator_admission::policy::PoolOrder;
 use coordinator_core::commands::QuotaChange;
 use coordinator_simulation::history::{Changes, PoolChange};
-use platform_spec::{InvalidName, PoolName, TenantName};
+use platform_spec::{InvalidName, PoolName, PoolOrder, TenantName};
 use serde::Deserialize;
 use std::path::Path;
 

@@ -5,11 +5,10 @@ use cli_client::parse;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Paint, Printer, tables};
 use coordinator_admission::Refusal;
-use coordinator_admission::policy::PoolOrder;
 use coordinator_simulation::queue::{
     Cluster, PoolSettings, Progress, Report, Trace, simulate, write_schedule,
 };
-use platform_spec::duration;
+use platform_spec::{PoolOrder, duration};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};

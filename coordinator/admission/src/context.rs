@@ -1,9 +1,8 @@
 //! The settings and hardware that admission reads.
 
 use crate::hardware::Makes;
-use crate::policy::{Policy, Pool, Role};
 use crate::quotas::{Tenant, TenantTree};
-use platform_spec::PoolName;
+use platform_spec::{Policy, Pool, PoolName, Role};
 use std::collections::BTreeMap;
 
 /// What admission may look at: the parts of the state that rules speak of.

@@ -1,9 +1,7 @@
 //! Which discount applies to a run.
 
-use crate::policy::Policy;
 use crate::quotas::{TenantTree, tenant_and_above};
-use crate::workload::WorkloadSpec;
-use platform_spec::TenantName;
+use platform_spec::{Policy, TenantName, WorkloadSpec};
 
 /// Whom a discount or a cost centre is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,41 +28,25 @@ impl<'a> Selector<'a> {
     }
 }
 
-/// A price less a discount of at most 100 %, rounded down to a millionth.
-pub fn discounted_micro(price_micro: u64, percent: u32) -> u64 {
-    let kept = u64::from(100_u32.saturating_sub(percent));
-    price_micro / 100 * kept + price_micro % 100 * kept / 100
-}
-
-impl Policy {
-    /// The discount of a run in percent: the largest that matches.
-    pub fn discount_percent(
-        &self,
-        tenants: &TenantTree,
-        tenant: &TenantName,
-        spec: &WorkloadSpec,
-    ) -> u32 {
-        let mut largest = 0;
-        for (selector, percent) in &self.finance.discounts {
-            let matches = match Selector::parse(selector) {
-                Some(Selector::Tenant(name)) => {
-                    tenant_and_above(tenants, tenant).any(|above| above.name.as_str() == name)
-                }
-                Some(Selector::Priority(class)) => spec.priority_class.as_deref() == Some(class),
-                Some(Selector::Tag(..)) | None => false,
-            };
-            if matches {
-                largest = largest.max(*percent);
+/// The discount of a run in percent: the largest that matches.
+pub fn discount_percent(
+    policy: &Policy,
+    tenants: &TenantTree,
+    tenant: &TenantName,
+    spec: &WorkloadSpec,
+) -> u32 {
+    let mut largest = 0;
+    for (selector, percent) in &policy.finance.discounts {
+        let matches = match Selector::parse(selector) {
+            Some(Selector::Tenant(name)) => {
+                tenant_and_above(tenants, tenant).any(|above| above.name.as_str() == name)
             }
+            Some(Selector::Priority(class)) => spec.priority_class.as_deref() == Some(class),
+            Some(Selector::Tag(..)) | None => false,
+        };
+        if matches {
+            largest = largest.max(*percent);
         }
-        largest
     }
-
-    /// What a run with this discount pays for each GPU-hour of a device model.
-    pub fn charged_price_micro(&self, device_model: &str, discount_percent: u32) -> u64 {
-        discounted_micro(
-            self.price_per_gpu_hour_micro(device_model),
-            discount_percent,
-        )
-    }
+    largest
 }

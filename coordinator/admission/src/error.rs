@@ -1,5 +1,6 @@
 //! The error with which a command is rejected.
 
+use platform_spec::InvalidValue;
 use serde::{Deserialize, Serialize};
 
 /// Refuses unless something holds.
@@ -68,5 +69,14 @@ impl Refusal {
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+}
+
+impl From<InvalidValue> for Refusal {
+    fn from(error: InvalidValue) -> Self {
+        Self {
+            allowed: error.allowed,
+            ..Self::invalid(error.message)
+        }
     }
 }

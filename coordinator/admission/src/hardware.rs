@@ -86,15 +86,6 @@ impl DeviceWiring {
 /// How many nodes there are of each [`NodeDescription::make`].
 pub type Makes = BTreeMap<Arc<NodeDescription>, u32>;
 
-/// A share of one device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
-    /// Thousandths of compute.
-    pub share_milli: u32,
-    /// Memory, MiB.
-    pub memory_mib: u64,
-}
-
 impl NodeDescription {
     /// The same without what tells like nodes apart: nodes of one make can hold the same when empty.
     pub fn make(&self) -> Self {

@@ -8,14 +8,12 @@ mod discounts;
 mod error;
 mod format;
 mod hardware;
-pub mod policy;
 pub mod quotas;
 pub mod releases;
 pub mod runs;
-pub mod workload;
 
 pub use context::Surroundings;
-pub use discounts::{Selector, discounted_micro};
+pub use discounts::{Selector, discount_percent};
 pub use error::{Refusal, RefusalKind, ensure};
 pub use format::{gpus, list};
-pub use hardware::{DeviceDescription, DeviceWiring, Grant, Makes, NodeDescription};
+pub use hardware::{DeviceDescription, DeviceWiring, Makes, NodeDescription};

@@ -1,7 +1,7 @@
 //! The history of prices and discounts as people list it: each value with its start and end.
 
-use coordinator_admission::policy::ScheduledPrice;
 use coordinator_core::costs::PriceList;
+use platform_spec::ScheduledPrice;
 use std::collections::BTreeMap;
 
 /// A value that something had for some time.

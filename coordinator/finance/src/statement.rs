@@ -1,11 +1,10 @@
 //! A month's ledger rows, summed by day and by run or model version, and the time in which devices were held by nobody.
 
 use crate::month::{Month, Slice};
-use coordinator_admission::discounted_micro;
 use coordinator_core::costs::{ChargebackRules, NodeDevices};
 use platform_spec::{
     LedgerRow, NodeName, PoolName, RunId, TenantName, UserName, WHOLE_DEVICE_MILLI, cost_micro,
-    gpu_milli_us,
+    discounted_micro, gpu_milli_us,
 };
 use std::collections::BTreeMap;
 

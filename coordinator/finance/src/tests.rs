@@ -2,12 +2,10 @@
 
 use crate::chargeback::spread;
 use crate::*;
-use coordinator_admission::discounted_micro;
-use coordinator_admission::policy::ScheduledPrice;
 use coordinator_core::costs::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
 use platform_spec::{
-    Date, FinancePolicy, HOUR_US, LedgerRow, NodeName, PoolName, RunId, SharedCost, TenantName,
-    UserName, Zone, parse_month,
+    Date, FinancePolicy, HOUR_US, LedgerRow, NodeName, PoolName, RunId, ScheduledPrice, SharedCost,
+    TenantName, UserName, Zone, discounted_micro, parse_month,
 };
 use std::collections::BTreeMap;
 

@@ -17,9 +17,10 @@ use axum::response::{IntoResponse, Response};
 use coordinator_api::server::media_types::media_type;
 use coordinator_api::server::{ApiError, App, Call};
 use coordinator_api::tracking::changes::Resource;
-use coordinator_tracking::{Artifact, check_not_log};
+use coordinator_tracking::check_not_log;
 use futures::TryStreamExt as _;
 use platform_spec::LARGEST_BLOB_BYTES;
+use platform_spec::tracking::Artifact;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

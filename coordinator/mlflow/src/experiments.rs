@@ -5,12 +5,12 @@ use crate::entities::{Tags, answer, ms, pairs, searched};
 use crate::error::Failure;
 use crate::request::{Ask, Page, Pair, Texts, map};
 use axum::Json;
-use coordinator_admission::policy::Role;
 use coordinator_api::server::{App, Call, Identity};
 use coordinator_api::tracking::changes::{Details, Resource};
 use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Stage, compare};
 use coordinator_tracking::{Document, Edits, TrackingError, Which};
 use futures::TryFutureExt as _;
+use platform_spec::Role;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

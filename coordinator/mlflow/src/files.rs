@@ -3,7 +3,8 @@
 use crate::error::Failure;
 use crate::locations::{Owner, Place, entries};
 use coordinator_api::server::App;
-use coordinator_tracking::{Artifact, Edits, Which};
+use coordinator_tracking::{Edits, Which};
+use platform_spec::tracking::Artifact;
 use serde_json::{Value, json};
 
 /// Files of logged models and traces, by what they belong to and their path.

@@ -5,8 +5,8 @@
 use crate::error::Failure;
 use coordinator_api::server::App;
 use coordinator_services::credentials::secrets::random_hex;
-use coordinator_tracking::Artifact;
 use futures::TryStreamExt as _;
+use platform_spec::tracking::Artifact;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

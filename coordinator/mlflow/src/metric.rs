@@ -1,7 +1,7 @@
 //! A metric value as MLflow clients send it.
 
 use crate::request::{Real, Time, Whole};
-use coordinator_tracking::Point;
+use platform_spec::tracking::Point;
 use serde::Deserialize;
 
 /// A value of a metric.

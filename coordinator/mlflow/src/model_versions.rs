@@ -12,13 +12,13 @@ use crate::registry::{self, STAGES, VERSION_KIND, Version, VersionContent, find_
 use crate::request::{Ask, Pair, Texts, Whole, map};
 use crate::{logged_models, manifest, runs};
 use axum::Json;
-use coordinator_admission::policy::Role;
 use coordinator_api::server::Call;
 use coordinator_api::tracking::changes::{Details, Resource};
 use coordinator_services::credentials::secrets::random_hex;
 use coordinator_tracking::search::{Grammar, Kind, compare};
-use coordinator_tracking::{Artifact, Author, Document, Edits, NewVersion, Which};
-use platform_spec::ModelName;
+use coordinator_tracking::{Author, Document, Edits, NewVersion, Which};
+use platform_spec::tracking::Artifact;
+use platform_spec::{ModelName, Role};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

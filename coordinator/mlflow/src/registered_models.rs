@@ -6,12 +6,12 @@ use crate::error::Failure;
 use crate::registry::{Content, KIND, Model, all, content, find, find_version, tenant_of};
 use crate::request::{Ask, Page, Pair, Texts, Whole, map};
 use axum::Json;
-use coordinator_admission::policy::Role;
 use coordinator_api::server::{App, Call};
 use coordinator_api::tracking::changes::Details;
 use coordinator_tracking::search::{Grammar, Kind, compare};
 use coordinator_tracking::{Document, Edits, Which};
 use futures::TryFutureExt as _;
+use platform_spec::Role;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -10,7 +10,6 @@ use crate::inputs;
 use crate::request::{Ask, Page, Pair, Texts, Time, map};
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
-use coordinator_admission::policy::Role;
 use coordinator_api::server::{App, Call, Identity};
 use coordinator_api::tracking::handlers::{end_of, place_behind, read_place};
 use coordinator_api::tracking::permissions::sees;
@@ -21,6 +20,7 @@ use coordinator_tracking::{
     Author, Batch, NewRun, RunChange, RunSummary, TrackedRun, TrackingError, is_tracked_run,
 };
 use futures::TryFutureExt as _;
+use platform_spec::Role;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::borrow::Cow;

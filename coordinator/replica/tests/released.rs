@@ -8,20 +8,19 @@
 //! PLATFORM_WRITE_RELEASE=1 cargo test --package coordinator-replica --test released
 //! ```
 
-use coordinator_admission::policy::Role;
 use coordinator_core::access::Token;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::cluster::{JoinToken, Joiner};
 use coordinator_core::commands::{self, Command, DeviceUse, Entry, IdleStretch, ParentChange};
 use coordinator_core::placement::Preemption;
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_core::state::State;
 use coordinator_fixtures::*;
 use coordinator_replica::{
     bootstrap_metadata, decode_entry, encode_entry, encode_snapshot, read_snapshot,
 };
 use coordinator_scheduler::{decisions, plan};
-use platform_spec::UserName;
+use platform_spec::{MemberPhase, Role, UserName};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -3,11 +3,10 @@
 //! leave such a node.
 
 use crate::fit::fits_without;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName, TenantName};
+use platform_spec::{MemberDemand, NodeName, PoolName, TenantName};
 use std::collections::BTreeSet;
 
 /// Every node that could come to hold one more member of this demand, if none but runs of these tenants

@@ -4,11 +4,10 @@
 
 use crate::plan::Plan;
 use crate::planner::Planner;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command, Entry, MemberReport};
-use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase};
+use coordinator_core::runs::{EndKind, MemberEnd};
 use coordinator_core::state::{Event, State};
-use platform_spec::{MemberKey, NodeName, RunId};
+use platform_spec::{MemberKey, MemberPhase, NodeName, RunId, WorkloadSpec};
 
 /// A copy of the state, best a [`State::live_copy`], and the time there.
 pub struct Trial {

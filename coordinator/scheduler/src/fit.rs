@@ -1,9 +1,9 @@
 //! Whether a rank would fit a node if some or all of its runs were gone, and why it does not fit now.
 
 use coordinator_admission::runs::{Shortfall, fits};
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::{DeviceGrants, Node, fits_now};
 use coordinator_core::runs::Run;
+use platform_spec::MemberDemand;
 use std::collections::BTreeMap;
 
 /// Whether the demand would fit the node if nothing else ran there, on the devices that are fit.

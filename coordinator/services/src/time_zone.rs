@@ -1,19 +1,18 @@
 //! The platform's one time zone, between the time zone database and the table of offsets that the log carries.
 
-use coordinator_admission::Refusal;
 use coordinator_core::state::State;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use platform_spec::{Date, Zone};
+use platform_spec::{Date, InvalidValue, Zone};
 
 /// The years whose changes of offset the log carries. Before and after them the nearest offset applies.
 const YEARS: [u64; 2] = [2020, 2100];
 
 /// Looks a zone up in this machine's database.
-pub fn look_up(name: &str) -> Result<Zone, Refusal> {
+pub fn look_up(name: &str) -> Result<Zone, InvalidValue> {
     let zone = TimeZone::get(name).ok().filter(|zone| !zone.is_unknown());
     let zone = zone.ok_or_else(|| {
-        Refusal::invalid(format!("{name:?} is not a time zone"))
+        InvalidValue::new(format!("{name:?} is not a time zone"))
             .allowed("names such as Europe/Berlin, America/New_York or UTC")
     })?;
     let name = zone.iana_name().unwrap_or(name);

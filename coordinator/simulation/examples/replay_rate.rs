@@ -1,16 +1,16 @@
 //! How much faster than it passed a month is replayed: a hundred nodes of eight devices, six tenants,
 //! thirty thousand runs that ask for nine tenths of what there is. One JSON line.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, QuotaChange};
-use coordinator_core::dry_run::{Charge, PastRun, Spell};
+use coordinator_core::commands::{self, Command, QuotaChange};
+use coordinator_core::dry_run::{Charge, PastRun};
 use coordinator_core::runs::RunOutcome;
 use coordinator_core::state::State;
 use coordinator_scheduler::Trial;
 use coordinator_simulation::history::{History, compare, replay};
-use platform_spec::{DeviceId, NodeName, PoolName, RunId, TenantName, UserName};
+use platform_spec::{
+    DeviceId, NodeName, PoolName, RunId, Spell, TenantName, UserName, WorkloadSpec,
+};
 use std::collections::BTreeSet;
 use std::time::Instant;
 

@@ -4,7 +4,6 @@
 //! is stored once, and the key of a notification is taken once.
 
 use super::context::Leader;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{ChangeSupport, Command, Notify};
 use coordinator_core::deployments::{Release, ReleasePhase, ReleaseStep};
 use coordinator_core::notifications::{Audience, Topic};
@@ -14,7 +13,7 @@ use coordinator_reports::friction::{FrictionCause, FrictionEvent};
 use coordinator_services::support::calendar::WEEK_US;
 use coordinator_services::support::newcomers::{self, Person};
 use coordinator_services::support::{friction, help_requests};
-use platform_spec::{PEOPLE_LEVEL, RunId, UserName};
+use platform_spec::{PEOPLE_LEVEL, Role, RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Delegated tokens, the removal of a person, and the visibility of runs tracked outside the platform.
 
 use crate::harness::Platform;
-use coordinator_admission::policy::Role::{Member, TenantAdmin};
+use platform_spec::Role::{Member, TenantAdmin};
 use serde_json::{Value, json};
 
 async fn status(platform: &Platform, secret: &str, request: &str, body: Value) -> u16 {

@@ -3,9 +3,9 @@
 
 use super::table::table;
 use crate::harness::{PRIVATE, Platform, VALUE};
-use coordinator_admission::policy::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use coordinator_api::routes::builder::Access::{Certified, Open};
 use coordinator_api::routes::table;
+use platform_spec::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

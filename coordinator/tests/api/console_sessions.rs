@@ -2,9 +2,9 @@
 
 use crate::harness::Platform;
 use axum::http::{Request, Response, header};
-use coordinator_admission::policy::Role::Member;
 use http_body_util::Full;
 use platform_proto::http::CONSOLE_HEADER;
+use platform_spec::Role::Member;
 use serde_json::{Value, json};
 
 async fn ask(

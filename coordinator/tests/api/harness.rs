@@ -3,7 +3,6 @@
 use axum::http::{Request, header};
 use bytes::Bytes;
 use coordinator::{Coordinator, CoordinatorConfig, DEFAULT_LEASE};
-use coordinator_admission::policy::Role;
 use coordinator_api::tracking::blobs::address;
 use coordinator_core::commands::{self, Command};
 use coordinator_services::credentials::run_tokens::RunTokens;
@@ -12,7 +11,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use platform_spec::{Epoch, RunId};
+use platform_spec::{Epoch, Role, RunId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tempfile::TempDir;

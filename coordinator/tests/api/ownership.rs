@@ -2,9 +2,9 @@
 
 use crate::harness::{Caller, PRIVATE, Platform};
 use axum::http::{Request, header};
-use coordinator_admission::policy::Role::{Member, PlatformAdmin, TenantAdmin};
 use coordinator_services::credentials::run_tokens::RunTokens;
 use http_body_util::{BodyExt as _, Full};
+use platform_spec::Role::{Member, PlatformAdmin, TenantAdmin};
 use serde_json::{Value, json};
 
 #[tokio::test]

@@ -1,10 +1,10 @@
 //! Every operation with a request for it, and who may call it. The MLflow routes are in `mlflow/table.txt`.
 
 use crate::harness::Caller;
-use coordinator_admission::policy::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use coordinator_api::routes::builder::Access::{
     self, Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User,
 };
+use platform_spec::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 
 /// Method, path, query, body, and who may call it.

@@ -1,8 +1,8 @@
 //! Tracked runs whose node is lost.
 
 use crate::harness::Platform;
-use coordinator_admission::policy::Role::Member;
 use coordinator_core::commands::{self, Command};
+use platform_spec::Role::Member;
 use platform_spec::{MemberKey, NodeName};
 use serde_json::{Value, json};
 

@@ -5,13 +5,12 @@
 
 use crate::error::TrackingError;
 use crate::limits::MAX_KEYS_PER_RUN;
-use crate::metrics::points::Point;
 use crate::names::{check_key, check_model, check_not_log, is_tracked_run};
-use crate::views::Artifact;
 use platform_spec::checkpoints::Shard;
 use platform_spec::journal::{LONGEST_RECORD_BYTES, sequence_of, too_long};
 use platform_spec::outputs::OutputReport;
 use platform_spec::provenance::{Provenance, RankFailure};
+use platform_spec::tracking::{Artifact, Point};
 use platform_spec::{check_path, is_sha256};
 use serde::Deserialize;
 use serde::de::{self, Deserializer, Error as _, IgnoredAny, SeqAccess, Unexpected, Visitor};

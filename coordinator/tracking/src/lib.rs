@@ -39,7 +39,6 @@ pub use accounting::audit::AuditFilter;
 pub use accounting::cost::{CostBy, CostReport, CostTotal};
 pub use accounting::decisions::KeptDecision;
 pub use accounting::gaps::BooksGap;
-pub use accounting::off_platform::OffPlatformTotal;
 pub use adoption::{LoggedRun, Milestones, OffPlatformHours};
 pub use blobs::{BlobError, BlobId, BlobStore, Inventory, Stored, blob_id, hex};
 pub use database::Database;
@@ -48,13 +47,13 @@ pub use documents::{Document, Edits, Which};
 pub use dump::check_dump;
 pub use error::TrackingError;
 pub use limits::{MAX_CALL_BYTES, MAX_KEYS_PER_RUN, MAX_NAME_BYTES, MAX_SERIES_POINTS};
-pub use metrics::points::{CHUNK_POINTS, Point};
+pub use metrics::points::CHUNK_POINTS;
 pub use names::{check_not_log, is_tracked_run};
 pub use registry::NewVersion;
 pub use runs::details::RunDetails;
 pub use runs::edits::{Batch, NewRun, RunChange};
 pub use store::{Numbering, Tracking};
 pub use views::{
-    Appended, Artifact, Author, Latest, ModelVersion, Past, Progress, Referrer, RegisteredModel,
-    Registration, RunSummary, Series, TrackedRun,
+    Appended, Author, Latest, Past, Referrer, RegisteredModel, Registration, RunSummary, Series,
+    TrackedRun,
 };

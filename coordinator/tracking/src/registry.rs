@@ -6,7 +6,8 @@ use crate::documents::now_us;
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use crate::store::requests::MODELS;
-use crate::views::{Artifact, Author, Registration};
+use crate::views::{Author, Registration};
+use platform_spec::tracking::Artifact;
 
 /// A version of a model that somebody registers by the API.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,7 +1,6 @@
 //! What reads answer with. Plain values; the coordinator's API turns them into its own.
 
-use crate::metrics::points::Point;
-use serde::{Deserialize, Serialize};
+use platform_spec::tracking::{Artifact, ModelVersion, Point, Progress};
 use std::collections::BTreeMap;
 
 /// On whose behalf lines are appended.
@@ -98,15 +97,6 @@ pub struct TrackedRun {
     pub models: Vec<ModelVersion>,
 }
 
-/// How far a script says it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Progress {
-    /// Steps done.
-    pub done: u64,
-    /// Steps in all.
-    pub total: u64,
-}
-
 /// The newest point of a series: the last that arrived, whatever its clock says.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Latest {
@@ -140,17 +130,6 @@ pub struct Referrer {
     pub is_shared: bool,
 }
 
-/// One stored file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Artifact {
-    /// Relative path, `/` between parts.
-    pub path: String,
-    /// Content address, as the [`crate::BlobStore`] names it.
-    pub sha256: String,
-    /// Size.
-    pub size_bytes: u64,
-}
-
 /// A registered model.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RegisteredModel {
@@ -160,25 +139,6 @@ pub struct RegisteredModel {
     pub name: String,
     /// Oldest first, at least one.
     pub versions: Vec<ModelVersion>,
-}
-
-/// One version of a registered model.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ModelVersion {
-    /// Model.
-    pub name: String,
-    /// From 1.
-    pub version: u64,
-    /// Run that registered it.
-    pub run: String,
-    /// Framework, as the manifest says.
-    pub framework: String,
-    /// When the store took it, by this machine's clock.
-    pub created_us: u64,
-    /// The manifest written at save time.
-    pub manifest: serde_json::Value,
-    /// Files, the manifest included.
-    pub files: Vec<Artifact>,
 }
 
 /// A parameter as MLflow writes it: text as it is, and scalars as Python prints them.

@@ -9,7 +9,6 @@
 mod access;
 mod cluster;
 mod costs;
-pub mod number;
 mod runs;
 mod serving;
 mod support;
@@ -32,8 +31,15 @@ pub use platform_spec::{
     AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed, Overlap, RunPolicy,
     ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
+pub use platform_spec::{
+    Buddy, DisconnectSpec, Justification, NoteKind, OffPlatformTotal, Override, RunSpec, Spell,
+};
 pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
-pub use platform_spec::{FinancePolicy, SharedCost};
+pub use platform_spec::{
+    FinancePolicy, GroupMapping, PolicyView, PriorityClassView, ScheduledPriceView, SharedCost,
+    SignOnPolicy, TagRule,
+};
+pub use platform_spec::{estimates::*, tracking::*};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,6 +3,7 @@
 use platform_spec::checkpoints::{CheckpointView, ResumeView};
 use platform_spec::outputs::OutputReport;
 use platform_spec::provenance::{Provenance, RankFailure};
+use platform_spec::tracking::{Artifact, ModelVersion, Point, Progress};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -13,20 +14,11 @@ pub struct MetricLatest {
     /// Step at which it was logged.
     pub step: i64,
     /// Value. `NaN`, `Infinity` and `-Infinity` are strings.
-    #[serde(with = "super::number")]
-    #[schemars(schema_with = "super::number::schema")]
+    #[serde(with = "platform_spec::number")]
+    #[schemars(schema_with = "platform_spec::number::schema")]
     pub value: f64,
     /// Number of values that were logged.
     pub count: u64,
-}
-
-/// Progress that a program has reported.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Progress {
-    /// Steps that are done.
-    pub done: u64,
-    /// Steps in total.
-    pub total: u64,
 }
 
 /// What was stored of a journal.
@@ -97,9 +89,9 @@ pub struct TrackedRun {
     /// Newest value of each metric.
     pub metrics: BTreeMap<String, MetricLatest>,
     /// Files, by path.
-    pub artifacts: Vec<ArtifactView>,
+    pub artifacts: Vec<Artifact>,
     /// Versions of models that it has registered.
-    pub models: Vec<ModelVersionView>,
+    pub models: Vec<ModelVersion>,
     /// Progress that it has reported last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
@@ -137,17 +129,6 @@ pub struct VisibilityChanged {
     pub private: bool,
 }
 
-/// A stored file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ArtifactView {
-    /// Relative path, with `/` between its parts.
-    pub path: String,
-    /// SHA-256 of the file. Its content is the blob with this hash.
-    pub sha256: String,
-    /// Size in bytes.
-    pub size_bytes: u64,
-}
-
 /// Values of a metric.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MetricSeries {
@@ -156,20 +137,7 @@ pub struct MetricSeries {
     /// Number of stored values. `points` has fewer if the series was thinned out.
     pub count: u64,
     /// Values, in the order in which they were logged.
-    pub points: Vec<MetricPoint>,
-}
-
-/// A value of a metric.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct MetricPoint {
-    /// Step at which it was logged.
-    pub step: i64,
-    /// When it was logged.
-    pub time_us: u64,
-    /// Value. `NaN`, `Infinity` and `-Infinity` are strings.
-    #[serde(with = "super::number")]
-    #[schemars(schema_with = "super::number::schema")]
-    pub value: f64,
+    pub points: Vec<Point>,
 }
 
 /// The registered models.
@@ -188,29 +156,10 @@ pub struct ModelView {
     #[serde(default)]
     pub tenant: String,
     /// Versions, oldest first.
-    pub versions: Vec<ModelVersionView>,
+    pub versions: Vec<ModelVersion>,
     /// Whether manifests and files are left out because the model belongs to another tenant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub contents_hidden: bool,
-}
-
-/// A version of a registered model.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ModelVersionView {
-    /// Name of the model.
-    pub name: String,
-    /// Number of the version, from 1.
-    pub version: u64,
-    /// Id of the run that has registered it.
-    pub run: String,
-    /// Framework of the model, for example `sklearn`.
-    pub framework: String,
-    /// When it was registered.
-    pub created_us: u64,
-    /// Description that the SDK has saved with the model.
-    pub manifest: serde_json::Value,
-    /// Files of the model.
-    pub files: Vec<ArtifactView>,
 }
 
 /// Outputs that are still on their nodes.

@@ -1,5 +1,6 @@
-//! Discounts, cost centres and shared cost, which administrators set in the policy.
+//! Future prices, discounts, cost centres and shared cost, which administrators set in the policy.
 
+use crate::dual::dual_struct;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,4 +42,35 @@ impl FinancePolicy {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
+}
+
+dual_struct! {
+    /// A future price of a GPU model.
+    #[derive(Eq, PartialOrd, Ord)]
+    pub struct ScheduledPriceView = from(stored);
+
+    /// A price that comes into effect.
+    #[derive(Eq, PartialOrd, Ord)]
+    pub struct ScheduledPrice = from_wire(wire);
+
+    shared {
+        /// When it takes effect.
+        pub from_us: u64,
+        /// GPU model.
+        pub gpu_model: String,
+    }
+    wire {
+        /// Price of a GPU-hour, in millionths of the currency.
+        pub price_micro: u64 = stored.price_per_gpu_hour_micro,
+    }
+    stored {
+        /// For each GPU-hour, in millionths of the currency.
+        pub price_per_gpu_hour_micro: u64 = wire.price_micro,
+    }
+}
+
+/// A price less a discount of at most 100 %, rounded down to a millionth.
+pub fn discounted_micro(price_micro: u64, percent: u32) -> u64 {
+    let kept = u64::from(100_u32.saturating_sub(percent));
+    price_micro / 100 * kept + price_micro % 100 * kept / 100
 }

@@ -59,3 +59,15 @@ impl Default for ServingPolicy {
         }
     }
 }
+
+/// A setting that differs from the default of the policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "OverrideView")]
+pub struct Override {
+    /// Name of the setting.
+    pub key: String,
+    /// Default value.
+    pub before: String,
+    /// Value in use.
+    pub after: String,
+}

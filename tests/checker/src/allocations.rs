@@ -1,9 +1,9 @@
 //! Who holds what, summed anew from the members of live attempts.
 
 use crate::quota_tree::Tree;
-use coordinator_core::runs::{MemberPhase, Run, RunPhase};
+use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::{DeviceId, NodeName, PoolName, RunId, TenantName};
+use platform_spec::{DeviceId, MemberPhase, NodeName, PoolName, RunId, TenantName};
 use std::collections::BTreeMap;
 
 /// What one member holds of its node.

@@ -3,12 +3,10 @@
 use crate::allocations::{Books, Holding};
 use crate::quota_tree::Tree;
 use coordinator_admission::DeviceDescription;
-use coordinator_admission::policy::Policy;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName};
+use platform_spec::{NodeName, Policy, PoolName, WorkloadSpec};
 
 /// What one member asks of a node.
 #[derive(Debug, Clone)]

@@ -3,11 +3,9 @@
 
 use crate::Violation;
 use crate::allocations::Placed;
-use coordinator_admission::policy::PoolOrder;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::PoolName;
+use platform_spec::{PoolName, PoolOrder, WorkloadSpec};
 
 /// Judges whether somebody was placed in a pool before a run that has found no room there and stands
 /// before them.

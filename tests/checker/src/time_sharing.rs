@@ -1,9 +1,9 @@
 //! Where a pool takes those first that have had the least, runs share time: who has passed into a later level gives way
 //! to who waits in an earlier one.
 
-use coordinator_admission::policy::PoolOrder;
 use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
+use platform_spec::PoolOrder;
 use std::cmp::Ordering;
 
 /// GPU-microseconds at which the second of seven levels begins; each next begins at four times as much.

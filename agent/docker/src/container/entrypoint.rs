@@ -5,7 +5,7 @@ use crate::daemon::client::{Engine, Found};
 use crate::daemon::failures;
 use agent_host::beneath;
 use agent_runtime::attempt::{Attempt, LaunchFailure};
-use platform_proto::interpreter;
+use platform_spec::runs::interpreter;
 use std::io::Read as _;
 use std::path::Path;
 

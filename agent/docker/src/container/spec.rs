@@ -17,7 +17,7 @@ use bollard::models::{
     HostConfigCgroupnsModeEnum, HostConfigLogConfig, Mount, MountBindOptions, MountType,
     ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
 };
-use platform_proto::loader::{self, LIBRARY_PATH};
+use platform_spec::runs::loader::{self, LIBRARY_PATH};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
@@ -636,8 +636,7 @@ pub(crate) struct Prepared {
 mod tests {
     use super::*;
     use crate::daemon::capabilities::Lacks;
-    use agent_core::Key;
-    use agent_core::{Intent, Workload};
+    use agent_core::{Intent, Key, Workload};
 
     #[test]
     fn devices_are_asked_for_by_cdi_only_where_the_engine_knows_each_uuid() {

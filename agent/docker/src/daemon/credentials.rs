@@ -3,7 +3,7 @@
 use super::storage::is_on_hub;
 use bollard::auth::DockerCredentials;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
-use platform_proto::images::ImageName;
+use platform_spec::runs::images::ImageName;
 use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -113,7 +113,7 @@ pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
 pub(crate) fn name(image: &str) -> LaunchFailure {
     LaunchFailure::user(format!(
         "image {image:?} is not a name; write such as {}",
-        platform_proto::images::EXAMPLE
+        platform_spec::runs::images::EXAMPLE
     ))
 }
 

@@ -10,7 +10,7 @@ use agent_host::crash_points::around;
 use agent_runtime::attempt::LaunchFailure;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures::StreamExt;
-use platform_proto::images::ImageName;
+use platform_spec::runs::images::ImageName;
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};

@@ -5,7 +5,7 @@
 
 use agent_telemetry::host::is_disk_full;
 use bollard::models::{ImageInspect, SystemInfo};
-use platform_proto::images::ImageName;
+use platform_spec::runs::images::ImageName;
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -16,7 +16,7 @@ use agent_runtime::attempt::{Attempt, LaunchFailure, logs, storage_failure};
 use agent_runtime::mps::container::{self, SHELL};
 use agent_runtime::python::requirements::Requirements;
 use agent_runtime::{Progress, lost};
-use platform_proto::images::ImageName;
+use platform_spec::runs::images::ImageName;
 use std::sync::Arc;
 
 impl Shared {

@@ -11,6 +11,7 @@ use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use platform_spec::is_sha256;
+use platform_spec::tracking::Artifact;
 use std::fs;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -30,20 +31,9 @@ const AT_ONCE: usize = 4;
 /// A copy whose run was given up ends after so much.
 const PIECE_BYTES: u64 = 64 << 20;
 
-/// One file of a list.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
-pub struct Listed {
-    /// Where it belongs, beneath the root.
-    pub path: String,
-    /// Address of its bytes.
-    pub sha256: String,
-    /// How many they are.
-    pub size_bytes: u64,
-}
-
 #[derive(serde::Deserialize)]
 struct List {
-    files: Vec<Listed>,
+    files: Vec<Artifact>,
 }
 
 /// Why a list was refused.
@@ -101,7 +91,7 @@ pub enum ListError {
 /// # Errors
 ///
 /// What no honest list has.
-pub fn parse(list: &[u8]) -> Result<Vec<Listed>, ListError> {
+pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, ListError> {
     let List { mut files } = serde_json::from_slice(list).map_err(ListError::Broken)?;
     if files.len() > LIMIT_FILES {
         return Err(ListError::TooMany {
@@ -151,7 +141,7 @@ fn shown(text: &str) -> String {
 }
 
 /// Reads the list that a blob holds.
-pub(crate) async fn read(list: Arc<Blob>) -> Result<Vec<Listed>, LaunchFailure> {
+pub(crate) async fn read(list: Arc<Blob>) -> Result<Vec<Artifact>, LaunchFailure> {
     let reading = move || {
         let storage = |error: io::Error| {
             LaunchFailure::node(format!("cannot read {}: {error}", list.path().display()))
@@ -176,7 +166,7 @@ pub(crate) async fn read(list: Arc<Blob>) -> Result<Vec<Listed>, LaunchFailure> 
 /// Fetches each file and lays it out beneath `root`, where nothing may be in its place. Dropping the future
 /// gives up.
 pub(crate) async fn lay_out(
-    files: Vec<Listed>,
+    files: Vec<Artifact>,
     root: &Path,
     blobs: &BlobCache,
 ) -> Result<(), LaunchFailure> {
@@ -212,7 +202,7 @@ async fn on_a_thread<T: Send + 'static>(
 fn place(
     blob: &Blob,
     folder: &Dir,
-    file: &Listed,
+    file: &Artifact,
     given_up: &CancellationToken,
 ) -> Result<(), LaunchFailure> {
     let storage = |error: io::Error| storage_failure(Path::new(&file.path), &error);

@@ -2,14 +2,12 @@
 //! asked of it: fractions, single GPUs, pairs, whole nodes and gangs of four nodes, by turns over the teams.
 
 use anyhow::Context as _;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, Entry, MemberReport, QuotaChange};
-use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase};
+use coordinator_core::commands::{self, Command, Entry, MemberReport, QuotaChange};
+use coordinator_core::runs::{EndKind, MemberEnd};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::{Plan, Planner};
 use platform_benches::{GPUS_PER_NODE, node, spec};
-use platform_spec::{MemberKey, PoolName, RunId, TenantName, UserName};
+use platform_spec::{MemberKey, MemberPhase, PoolName, RunId, TenantName, UserName, WorkloadSpec};
 use std::time::Duration;
 
 pub const DEPARTMENTS: usize = 20;

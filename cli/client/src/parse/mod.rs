@@ -6,8 +6,8 @@ pub mod priorities;
 
 use cli_output::failure::Failure;
 use platform_proto::http::{DisconnectSpec, Warning, WarningSignal};
-use platform_proto::images::ImageName;
 use platform_spec::Zone;
+use platform_spec::runs::images::ImageName;
 use std::time::Duration;
 
 /// Units of memory and files. Powers of two throughout: a "20G" GPU share means what `nvidia-smi`

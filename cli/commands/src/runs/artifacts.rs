@@ -10,7 +10,7 @@ use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, amounts};
 use cli_project::pack;
 use http_body_util::BodyExt;
-use platform_proto::http::{ArtifactView, HeldOutputs, RunView, TrackedRun};
+use platform_proto::http::{Artifact, HeldOutputs, RunView, TrackedRun};
 use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -141,7 +141,7 @@ async fn kept(
     printer: &Printer,
     run: &str,
     is_known: bool,
-) -> Result<Vec<ArtifactView>, Failure> {
+) -> Result<Vec<Artifact>, Failure> {
     match client
         .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
         .await
@@ -245,16 +245,16 @@ fn keep_here(fetched: &Dir) -> std::io::Result<()> {
 }
 
 fn chosen<'a>(
-    files: &'a [ArtifactView],
+    files: &'a [Artifact],
     run: &str,
     path: Option<&str>,
-) -> Result<Vec<&'a ArtifactView>, Failure> {
+) -> Result<Vec<&'a Artifact>, Failure> {
     let Some(path) = path else {
         return Ok(files.iter().collect());
     };
     let asked = path.trim_end_matches('/');
     let beneath = format!("{asked}/");
-    let found: Vec<&ArtifactView> = files
+    let found: Vec<&Artifact> = files
         .iter()
         .filter(|file| file.path == asked || file.path.starts_with(&beneath))
         .collect();
@@ -279,7 +279,7 @@ fn chosen<'a>(
 pub async fn fetch(
     client: &Client,
     root: &Dir,
-    file: &ArtifactView,
+    file: &Artifact,
     progress: impl Fn(u64),
 ) -> Result<(), Failure> {
     let path = Path::new(&file.path);
@@ -333,8 +333,8 @@ pub async fn fetch(
 mod tests {
     use super::*;
 
-    fn file(path: &str) -> ArtifactView {
-        ArtifactView {
+    fn file(path: &str) -> Artifact {
+        Artifact {
             path: path.to_owned(),
             sha256: String::new(),
             size_bytes: 1,

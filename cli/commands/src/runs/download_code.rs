@@ -7,7 +7,7 @@ use clap::Args;
 use cli_client::{Client, parse};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, on_path};
-use platform_proto::http::{ArtifactView, RunView};
+use platform_proto::http::{Artifact, RunView};
 use std::fs;
 use std::path::PathBuf;
 
@@ -45,7 +45,7 @@ pub async fn run(
     }
     let root =
         Dir::open_ambient_dir(&folder, ambient_authority()).map_err(on_path("open", &folder))?;
-    let archive = ArtifactView {
+    let archive = Artifact {
         path: "code.tar.zst".to_owned(),
         sha256,
         size_bytes: 0,

@@ -58,7 +58,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Buddy) -> Outcome {
         .filter(|_| !args.volunteer && !args.withdraw)
     {
         list.buddies
-            .retain(|pair| pair.user == *user || pair.buddy == *user);
+            .retain(|pair| pair.user.as_str() == user || pair.buddy.as_str() == user);
         list.volunteers.retain(|name| name == user);
         list.waiting.retain(|name| name == user);
     }

@@ -6,7 +6,7 @@ use cli_client::{Client, escape};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome};
 use cli_views::registry::{self, Differences};
-use platform_proto::http::{ArtifactView, ModelVersionView, ModelView};
+use platform_proto::http::{Artifact, ModelVersion, ModelView};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ const OF_REGISTRATION: [&str; 5] = ["id", "name", "run", "created_us", "manifest
 const MANIFEST: &str = "manifest.json";
 
 /// Two versions of a model, as the registry has them.
-async fn versions(client: &Client, two: &Two) -> Result<[ModelVersionView; 2], Failure> {
+async fn versions(client: &Client, two: &Two) -> Result<[ModelVersion; 2], Failure> {
     let name = &two.name;
     let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;
     if model.contents_hidden {
@@ -78,7 +78,7 @@ pub async fn compare(client: &Client, printer: &Printer, two: Two) -> Outcome {
     runs::compare(client, printer, &trained).await
 }
 
-fn differences(versions: &[ModelVersionView; 2]) -> Differences {
+fn differences(versions: &[ModelVersion; 2]) -> Differences {
     let fields = versions.each_ref().map(|version| {
         let mut fields = BTreeMap::new();
         flatten("", &version.manifest, &mut fields);
@@ -91,7 +91,7 @@ fn differences(versions: &[ModelVersionView; 2]) -> Differences {
             .map(|file| (file.path.clone(), file))
             .collect::<BTreeMap<_, _>>()
     });
-    let size = |version: &ModelVersionView| version.files.iter().map(|file| file.size_bytes).sum();
+    let size = |version: &ModelVersion| version.files.iter().map(|file| file.size_bytes).sum();
     let mut differences = Differences {
         model: versions[0].name.clone(),
         versions: versions.each_ref().map(|version| version.version),
@@ -103,7 +103,7 @@ fn differences(versions: &[ModelVersionView; 2]) -> Differences {
             .map(|(path, pair)| {
                 (
                     path,
-                    pair.map(|file| file.map(|file: &&ArtifactView| file.size_bytes)),
+                    pair.map(|file| file.map(|file: &&Artifact| file.size_bytes)),
                 )
             })
             .collect(),
@@ -183,13 +183,13 @@ mod tests {
     use cli_output::Paint;
     use serde_json::json;
 
-    fn version(number: u64, manifest: Value, files: &[(&str, &str, u64)]) -> ModelVersionView {
-        let file = |(path, sha256, size_bytes): &(&str, &str, u64)| ArtifactView {
+    fn version(number: u64, manifest: Value, files: &[(&str, &str, u64)]) -> ModelVersion {
+        let file = |(path, sha256, size_bytes): &(&str, &str, u64)| Artifact {
             path: (*path).to_owned(),
             sha256: (*sha256).to_owned(),
             size_bytes: *size_bytes,
         };
-        ModelVersionView {
+        ModelVersion {
             name: "churn".to_owned(),
             version: number,
             run: format!("run-{number}"),
@@ -200,7 +200,7 @@ mod tests {
         }
     }
 
-    fn two() -> [ModelVersionView; 2] {
+    fn two() -> [ModelVersion; 2] {
         let manifest = |run: &str, class: &str, sklearn: &str, columns: Value| {
             json!({
                 "id": run, "name": "churn", "run": run, "created_us": 1, "manifest_version": 1,

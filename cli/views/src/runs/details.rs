@@ -425,7 +425,7 @@ fn scalar(value: &serde_json::Value) -> String {
 }
 
 /// Files with their sizes.
-pub fn artifacts(files: &[ArtifactView], paint: Paint) -> String {
+pub fn artifacts(files: &[Artifact], paint: Paint) -> String {
     let rows = files
         .iter()
         .map(|file| {

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
     use crate::tests::fixtures::{self, NOW_US};
     use cli_output::Paint;
-    use platform_proto::http::{IdleView, JustificationView, RunList};
+    use platform_proto::http::{IdleView, Justification, RunList};
 
     const MINUTE_US: u64 = 60 * 1_000_000;
 
@@ -70,7 +70,7 @@ mod tests {
                 stop_at_us: Some(NOW_US + 80 * MINUTE_US),
                 cost_micro: 3_333_333,
             }),
-            justification: Some(JustificationView {
+            justification: Some(Justification {
                 by: "user:ada".to_owned(),
                 reason: "shown at noon".to_owned(),
                 at_us: NOW_US - MINUTE_US,

@@ -2,11 +2,11 @@
 
 use cli_output::amounts::{milli, moment};
 use cli_output::tables::{indented, pairs, plain};
-use platform_proto::http::{ChangeView, GivesWayView, HolderView, OutlookView, PositionView};
+use platform_proto::http::{Change, GivesWay, Holder, Outlook, Position};
 use platform_spec::duration;
 
 /// Position, holders, who gives way, when it starts and what would start it now: a line each.
-pub fn outlook(seen: &OutlookView, now_us: u64) -> String {
+pub fn outlook(seen: &Outlook, now_us: u64) -> String {
     let mut text = String::new();
     let mut line = |said: String| {
         text.push_str(&said);
@@ -77,7 +77,7 @@ fn gpus(held_milli: u64) -> String {
     )
 }
 
-fn held(holder: &HolderView, now_us: u64) -> String {
+fn held(holder: &Holder, now_us: u64) -> String {
     let until = if holder.stopping {
         ", and has been told to stop".to_owned()
     } else if let Some(us) = holder.until_us {
@@ -99,7 +99,7 @@ fn held(holder: &HolderView, now_us: u64) -> String {
     )
 }
 
-fn place(position: &PositionView) -> String {
+fn place(position: &Position) -> String {
     format!(
         "position {} of {} in the queue of its tenant, which is tenant {} of {} to get free GPUs",
         position.ahead + 1,
@@ -109,7 +109,7 @@ fn place(position: &PositionView) -> String {
     )
 }
 
-fn way(gives_way: &GivesWayView, now_us: u64) -> String {
+fn way(gives_way: &GivesWay, now_us: u64) -> String {
     let runs: Vec<String> = gives_way.runs.iter().map(|run| plain(run)).collect();
     format!(
         "{} to give way to it {}",
@@ -121,7 +121,7 @@ fn way(gives_way: &GivesWayView, now_us: u64) -> String {
     )
 }
 
-fn change(change: &ChangeView) -> (String, String) {
+fn change(change: &Change) -> (String, String) {
     let stopped = match change.gives_way.as_slice() {
         [] => String::new(),
         runs => {

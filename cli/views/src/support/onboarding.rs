@@ -192,8 +192,8 @@ pub fn help_requests(requests: &[HelpView], now_us: u64, paint: Paint) -> String
 pub fn buddies(list: &BuddyList, now_us: u64, paint: Paint) -> String {
     let rows = list.buddies.iter().map(|pair| {
         vec![
-            pair.user.clone(),
-            pair.buddy.clone(),
+            pair.user.to_string(),
+            pair.buddy.to_string(),
             ago(pair.since_us, now_us),
         ]
     });

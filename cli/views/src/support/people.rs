@@ -4,7 +4,7 @@ use cli_output::Paint;
 use cli_output::amounts::{gpu_hours, moment};
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::{
-    AccessRevoked, NoteList, NoteSubject, NoteView, PeopleImported, PersonList, PersonRecord,
+    AccessRevoked, NoteKind, NoteList, NoteView, PeopleImported, PersonList, PersonRecord,
     PersonView, StayView, TokenList, TokenView,
 };
 
@@ -162,9 +162,9 @@ pub fn people_imported(imported: &PeopleImported, rows: usize) -> String {
 
 fn kind(note: &NoteView) -> &'static str {
     match note.kind {
-        NoteSubject::Deployment => "deployment",
-        NoteSubject::Experiment => "experiment",
-        NoteSubject::Help => "help request",
+        NoteKind::Deployment => "deployment",
+        NoteKind::Experiment => "experiment",
+        NoteKind::Help => "help request",
     }
 }
 

@@ -210,7 +210,7 @@ pub fn tracked() -> TrackedRun {
             ("system/cpu_percent".to_owned(), latest(93.0, 40)),
         ]
         .into(),
-        artifacts: vec![ArtifactView {
+        artifacts: vec![Artifact {
             path: "plots/loss.png".to_owned(),
             sha256: "cd".repeat(32),
             size_bytes: 20_480,
@@ -223,15 +223,15 @@ pub fn tracked() -> TrackedRun {
     }
 }
 
-pub fn version() -> ModelVersionView {
-    ModelVersionView {
+pub fn version() -> ModelVersion {
+    ModelVersion {
         name: "digits".to_owned(),
         version: 3,
         run: "run-17".to_owned(),
         framework: "scikit-learn".to_owned(),
         created_us: NOW_US - MINUTE_US,
         manifest: serde_json::json!({}),
-        files: vec![ArtifactView {
+        files: vec![Artifact {
             path: "model.skops".to_owned(),
             sha256: "ef".repeat(32),
             size_bytes: 3_000_000,
@@ -521,9 +521,9 @@ pub fn planned() -> SubmitResponse {
     }
 }
 
-pub fn outlook() -> OutlookView {
-    OutlookView {
-        position: Some(PositionView {
+pub fn outlook() -> Outlook {
+    Outlook {
+        position: Some(Position {
             ahead: 1,
             waiting: 4,
             turn: 2,
@@ -531,7 +531,7 @@ pub fn outlook() -> OutlookView {
             why: Some("ads goes first: ads holds 1, and nlp holds 2".to_owned()),
         }),
         holders: vec![
-            HolderView {
+            Holder {
                 run: "run-9".to_owned(),
                 tenant: "vision".to_owned(),
                 held_milli: 1_000,
@@ -539,7 +539,7 @@ pub fn outlook() -> OutlookView {
                 until_us: None,
                 limit_us: None,
             },
-            HolderView {
+            Holder {
                 run: "run-12".to_owned(),
                 tenant: "vision".to_owned(),
                 held_milli: 4_000,
@@ -547,7 +547,7 @@ pub fn outlook() -> OutlookView {
                 until_us: Some(NOW_US + 5_400_000_000),
                 limit_us: None,
             },
-            HolderView {
+            Holder {
                 run: "run-14".to_owned(),
                 tenant: "nlp".to_owned(),
                 held_milli: 500,
@@ -555,7 +555,7 @@ pub fn outlook() -> OutlookView {
                 until_us: None,
                 limit_us: Some(7_200_000_000),
             },
-            HolderView {
+            Holder {
                 run: "run-13".to_owned(),
                 tenant: "ads".to_owned(),
                 held_milli: 2_000,
@@ -565,27 +565,27 @@ pub fn outlook() -> OutlookView {
             },
         ],
         more_holders: 7,
-        gives_way: Some(GivesWayView {
+        gives_way: Some(GivesWay {
             runs: vec!["run-13".to_owned()],
             at_us: NOW_US + 20_000_000,
         }),
-        start: Some(StartView {
+        start: Some(Estimate {
             earliest_us: NOW_US + 1_200_000_000,
             latest_us: NOW_US + 5_400_000_000,
         }),
         starts_now: false,
         changes: vec![
-            ChangeView {
+            Change {
                 flags: "--gpu-model T4-16G".to_owned(),
                 words: "instead of A100-80G".to_owned(),
                 gives_way: Vec::new(),
             },
-            ChangeView {
+            Change {
                 flags: "--gpus 3".to_owned(),
                 words: "1 GPU less".to_owned(),
                 gives_way: Vec::new(),
             },
-            ChangeView {
+            Change {
                 flags: "--priority 1".to_owned(),
                 words: "ahead of other runs of its tenant".to_owned(),
                 gives_way: vec!["run-14".to_owned()],

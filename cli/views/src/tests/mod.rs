@@ -128,7 +128,7 @@ fn tables_of_runs() {
         crate::explanation(&explanation, NOW_US, PLAIN)
     );
     let unknown = Explanation {
-        outlook: Some(OutlookView::default()),
+        outlook: Some(Outlook::default()),
         ..explanation
     };
     insta::assert_snapshot!(
@@ -266,7 +266,7 @@ fn tables_of_the_platform() {
         name: "digits".to_owned(),
         tenant: "nlp".to_owned(),
         versions: vec![
-            ModelVersionView {
+            ModelVersion {
                 version: 2,
                 ..version()
             },
@@ -355,7 +355,7 @@ fn the_plan_before_and_the_summary_after() {
     // `python train.py | tee log`: of what is tracked, only the log of the run is a file.
     let behind_a_pipe = TrackedRun {
         error: Some("Traceback:\n  line 1\nValueError: x\n".to_owned()),
-        artifacts: vec![ArtifactView {
+        artifacts: vec![Artifact {
             path: "logs/attempt-1-member-0.log".to_owned(),
             ..tracked().artifacts[0].clone()
         }],

@@ -1,8 +1,7 @@
 //! What a line of the quota tree is about: all devices of a pool, or those of one model in it. A granted
 //! device counts on both.
 
-use crate::workload::is_of_model;
-use platform_spec::PoolName;
+use platform_spec::{PoolName, is_of_model};
 use std::fmt;
 
 /// All devices of a pool, or those of one model in it.

@@ -5,12 +5,12 @@
 //! client passes a rule by leaving a field out. What its runs are charged to, and whether they could ever
 //! start, is judged where every other run is admitted.
 
-use super::request::{DeployRequest, Goal, Override, ReleaseSpec, Threshold};
+use super::request::{DeployRequest, Goal, ReleaseSpec, Threshold};
 use super::scores::{ACCURACY, is_accuracy};
 use crate::context::Surroundings;
 use crate::error::Refusal;
 use crate::hardware::NodeDescription;
-use platform_spec::{ANY_FRAMEWORK, PoolName, ServingPolicy};
+use platform_spec::{ANY_FRAMEWORK, Override, PoolName, ServingPolicy};
 
 /// What a reason looks like that tells somebody something a year later.
 pub const GOOD_REASON: &str =

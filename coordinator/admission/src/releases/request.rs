@@ -1,7 +1,6 @@
 //! A deployment request, and the release specification that it resolves to.
 
-use crate::workload::{Serving, ServingPart, WorkloadSpec};
-use platform_spec::{ModelName, PoolName};
+use platform_spec::{ModelName, Override, PoolName, Serving, ServingPart, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -114,17 +113,6 @@ pub struct ServingOverrides {
     pub memory_mib: Option<u64>,
     /// What its metric has to be.
     pub threshold: Option<Threshold>,
-}
-
-/// One default that was left.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Override {
-    /// Which.
-    pub key: String,
-    /// What it would have been.
-    pub before: String,
-    /// What it is.
-    pub after: String,
 }
 
 /// What a release is served with: every default filled in.

@@ -2,7 +2,7 @@
 
 use super::validation::{self, MOST_SPEC_BYTES};
 use crate::error::{Refusal, ensure};
-use crate::workload::{ArrayRequest, IndexRange, Parameter, WorkloadSpec};
+use platform_spec::{ArrayRequest, IndexRange, Parameter, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Elements of one array at most: one log entry makes them all, and one look shows them.

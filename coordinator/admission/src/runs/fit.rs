@@ -3,9 +3,7 @@
 use crate::error::Refusal;
 use crate::format::gpus;
 use crate::hardware::{DeviceDescription, NodeDescription};
-use crate::policy::Policy;
-use crate::workload::{MemberDemand, WorkloadSpec};
-use platform_spec::PoolName;
+use platform_spec::{MemberDemand, Policy, PoolName, WorkloadSpec};
 
 /// The first thing a node lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

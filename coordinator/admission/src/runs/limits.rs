@@ -6,8 +6,7 @@ use crate::error::Refusal;
 use crate::format::gpus;
 use crate::hardware::NodeDescription;
 use crate::quotas::{self, Meter, Standing};
-use crate::workload::{MemberDemand, WorkloadSpec};
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{MemberDemand, PoolName, TenantName, WorkloadSpec};
 
 /// A run that could not start even if its tenant held nothing is refused at once: above a ceiling, or
 /// above the guarantee and not to be preempted, for what is borrowed must be there to give back.

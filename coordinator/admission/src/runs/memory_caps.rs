@@ -2,8 +2,7 @@
 
 use crate::error::Refusal;
 use crate::hardware::NodeDescription;
-use crate::policy::Policy;
-use crate::workload::{MemberDemand, WorkloadSpec};
+use platform_spec::{MemberDemand, Policy, WorkloadSpec};
 
 /// The caps in sum that bind a run: that of its model and those of every `prefix*` it begins with.
 pub fn gpu_memory_sums<'a>(

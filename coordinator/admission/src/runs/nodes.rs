@@ -6,8 +6,7 @@ use crate::context::Surroundings;
 use crate::error::Refusal;
 use crate::format::list;
 use crate::hardware::NodeDescription;
-use crate::workload::{MemberDemand, WorkloadSpec, is_of_model};
-use platform_spec::PoolName;
+use platform_spec::{MemberDemand, PoolName, WorkloadSpec, is_of_model};
 use std::collections::BTreeSet;
 
 /// The makes of a pool's nodes, each with how many there are.

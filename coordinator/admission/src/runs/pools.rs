@@ -11,9 +11,7 @@ use super::{nodes, priorities, tags};
 use crate::context::Surroundings;
 use crate::error::{Refusal, RefusalKind};
 use crate::format::list;
-use crate::policy::Pool;
-use crate::workload::WorkloadSpec;
-use platform_spec::PoolName;
+use platform_spec::{Pool, PoolName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// Pools that one run may name: it waits in the lines of each.

@@ -6,10 +6,10 @@
 use crate::context::Surroundings;
 use crate::error::Refusal;
 use crate::format::list;
-use crate::policy::{PRIORITY_BOUND, Policy, PriorityClass, Role};
 use crate::quotas::{TenantTree, tenant_and_above};
-use crate::workload::WorkloadSpec;
-use platform_spec::{TenantName, is_name};
+use platform_spec::{
+    PRIORITY_BOUND, Policy, PriorityClass, Role, TenantName, WorkloadSpec, is_name,
+};
 
 /// More names than that are a mistake in a script.
 const MOST_CLASSES: usize = 32;

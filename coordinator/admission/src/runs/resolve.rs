@@ -8,7 +8,7 @@ use super::pools::{self, Admitted};
 use super::validation;
 use crate::context::Surroundings;
 use crate::error::Refusal;
-use crate::workload::WorkloadSpec;
+use platform_spec::WorkloadSpec;
 
 /// Fills in defaults and checks every rule.
 pub fn resolve(around: Surroundings<'_>, mut spec: WorkloadSpec) -> Result<Admitted, Refusal> {

@@ -1,9 +1,7 @@
 //! Required cost tags: no run starts without the keys that it will be charged by.
 
 use crate::error::Refusal;
-use crate::policy::{Policy, TagMode};
-use crate::workload::WorkloadSpec;
-use platform_spec::is_name;
+use platform_spec::{Policy, TagMode, WorkloadSpec, is_name};
 
 const LONGEST_VALUE: usize = 128;
 

@@ -1,9 +1,7 @@
 //! Whether a specification is well-formed, whatever the policy says.
 
 use crate::error::{Refusal, ensure};
-use crate::policy::PRIORITY_BOUND;
-use crate::workload::{OnDisconnect, WorkloadSpec};
-use platform_spec::is_name;
+use platform_spec::{OnDisconnect, PRIORITY_BOUND, WorkloadSpec, is_name};
 use std::collections::BTreeMap;
 
 const MOST_NODES: u32 = 10_000;

@@ -4,11 +4,10 @@
 use crate::server::{ApiError, Call, Identity};
 use axum::Json;
 use axum::extract::Query;
-use coordinator_admission::policy::Role;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking::AuditFilter;
 use platform_proto::http::{AuditHead, AuditPage, FromBooks};
-use platform_spec::{OutboxBody, user_actor, without_tenant};
+use platform_spec::{OutboxBody, Role, user_actor, without_tenant};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;

@@ -5,10 +5,9 @@ use crate::server::auth::identify;
 use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::extract::State;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{AcceptInvitation, Command, CreateToken, NoteLogin};
 use platform_proto::http::{InvitationAnswer, InvitationRequest, TokenCreated, Whoami};
-use platform_spec::{INVITATIONS_LEVEL, TenantName, UserName};
+use platform_spec::{INVITATIONS_LEVEL, Role, TenantName, UserName};
 
 const DEFAULT_TTL_MS: u64 = 7 * 24 * 3_600 * 1000;
 const LONGEST_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;

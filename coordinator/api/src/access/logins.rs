@@ -16,7 +16,6 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use coordinator_admission::Refusal;
 use coordinator_core::commands::{Command, SignOn};
-use coordinator_core::sso::SignOnSettings;
 use coordinator_core::state::Event;
 use coordinator_services::credentials::secrets::{hash_secret, random_hex, token_id};
 use coordinator_services::credentials::sso::{Sealed, profile};
@@ -25,6 +24,7 @@ use platform_proto::http::{
     LoginBegun, LoginCompletion, LoginProgress, LoginRequest, SIGN_ON_CALLBACK, SIGN_ON_CLI_PREFIX,
     SignOnOffer, TokenCreated,
 };
+use platform_spec::SignOnSettings;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -3,12 +3,11 @@
 use crate::server::{ApiError, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::secrets::{LONGEST_SECRET_BYTES, Secret};
 use coordinator_core::state::State as Replicated;
 use platform_proto::http::{SecretList, SecretRequest, SecretView};
-use platform_spec::TenantName;
+use platform_spec::{Role, TenantName};
 
 fn view(tenant: &TenantName, name: &str, secret: &Secret) -> SecretView {
     SecretView {

@@ -12,10 +12,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{Command, RevokeToken};
 use coordinator_services::credentials::secrets::join_secret;
 use platform_proto::http::{SESSION_COOKIE, SessionCode, SessionRequest, Whoami};
+use platform_spec::Role;
 
 /// Prefix of the tokens that the console gets by signing on. Only the browser has them, so signing out revokes them.
 pub const CONSOLE_PREFIX: &str = "plt_web_";

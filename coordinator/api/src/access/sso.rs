@@ -3,72 +3,30 @@
 use crate::server::{ApiError, Call, IdempotencyKey};
 use axum::Json;
 use coordinator_admission::Refusal;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{Command, EndAccess, LinkAccount, SetSignOn};
-use coordinator_core::sso::{Account, GroupRule, SignOnSettings};
+use coordinator_core::sso::Account;
 use coordinator_core::state::State;
 use coordinator_services::credentials::sso::Sealed;
 use coordinator_sso::{check_issuer, check_public_url};
 use platform_proto::http::{
-    AccountLink, AccountList, AccountRevocation, AccountView, GroupMapping, SignOnChange,
-    SignOnChanged, SignOnPolicy,
+    AccountLink, AccountList, AccountRevocation, AccountView, SignOnChange, SignOnChanged,
+    SignOnPolicy,
 };
-use platform_spec::{TenantName, UserName};
+use platform_spec::{Role, SignOnSettings, UserName};
 
 const LONGEST_CLIENT_SECRET_BYTES: usize = 4096;
 
-fn view(settings: &SignOnSettings) -> SignOnPolicy {
-    let mapping = |rule: &GroupRule| GroupMapping {
-        group: rule.group.clone(),
-        tenant: rule.tenant.to_string(),
-        role: rule.role.as_str().to_owned(),
-    };
-    SignOnPolicy {
-        issuer: settings.issuer.clone(),
-        client_id: settings.client_id.clone(),
-        public_url: settings.public_url.clone(),
-        scopes: settings.scopes.clone(),
-        prompt: settings.prompt.clone(),
-        user_claim: settings.user_claim.clone(),
-        groups_claim: settings.groups_claim.clone(),
-        token_life_ms: settings.token_life_ms,
-        groups: settings.groups.iter().map(mapping).collect(),
-    }
-}
-
 /// The settings as the policy shows them.
 pub fn policy(state: &State) -> Option<SignOnPolicy> {
-    state.sign_on_settings().ok().map(view)
+    state.sign_on_settings().ok().map(SignOnPolicy::from)
 }
 
 fn settings_from_http(policy: SignOnPolicy) -> Result<SignOnSettings, ApiError> {
-    let rule = |mapping: GroupMapping| -> Result<GroupRule, ApiError> {
-        let role = Role::parse(&mapping.role).ok_or_else(|| {
-            ApiError::invalid(format!("role {:?} is not known", mapping.role))
-                .allowed("viewer, member, tenant-admin, platform-admin")
-        })?;
-        Ok(GroupRule {
-            tenant: TenantName::new(&mapping.tenant)?,
-            group: mapping.group,
-            role,
-        })
-    };
     check_issuer(&policy.issuer).map_err(|error| ApiError::invalid(error.to_string()))?;
     let public_url = check_public_url(&policy.public_url);
     Ok(SignOnSettings {
         public_url: public_url.map_err(|error| ApiError::invalid(error.to_string()))?,
-        groups: policy
-            .groups
-            .into_iter()
-            .map(rule)
-            .collect::<Result<_, _>>()?,
-        issuer: policy.issuer,
-        client_id: policy.client_id,
-        scopes: policy.scopes,
-        prompt: policy.prompt,
-        user_claim: policy.user_claim,
-        groups_claim: policy.groups_claim,
-        token_life_ms: policy.token_life_ms,
+        ..SignOnSettings::from_wire(policy)?
     })
 }
 
@@ -146,7 +104,7 @@ pub async fn set(
         }
     }
     let changed = SignOnChanged {
-        sign_on: settings.as_ref().map(view),
+        sign_on: settings.as_ref().map(SignOnPolicy::from),
         affected: app.driver.read(|state| affected(state, settings.as_ref())),
     };
     let change = SetSignOn {

@@ -3,7 +3,6 @@
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::policy::Role;
 use coordinator_core::access::{Grantor, Token};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State;
@@ -11,7 +10,7 @@ use coordinator_services::credentials::secrets::{hash_secret, token_id, token_se
 use platform_proto::http::{
     TokenCreated, TokenList, TokenRenewal, TokenRequest, TokenView, Whoami,
 };
-use platform_spec::{DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, TenantName, UserName};
+use platform_spec::{DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, Role, TenantName, UserName};
 
 /// How long access tokens hold unless somebody says otherwise.
 const DEFAULT_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;

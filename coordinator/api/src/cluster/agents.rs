@@ -7,7 +7,6 @@ use crate::server::App;
 use crate::server::auth::{bearer, identify, role_of};
 use crate::server::forwarding::subject;
 use crate::tracking::permissions::{check_tracked_name, platform_run};
-use coordinator_admission::policy::{FAILED_LAUNCHES, Fault, Role, SILENT};
 use coordinator_admission::{NodeDescription, Refusal, RefusalKind};
 use coordinator_core::commands::{self, Command, MemberReport};
 use coordinator_core::nodes::AgentIdentity;
@@ -32,8 +31,9 @@ use platform_proto::agent::{
     coordinator_message,
 };
 use platform_spec::{
-    AGENT_KEYS_LEVEL, BACK_OFF_LEVEL, Epoch, GANG_NETWORKS_LEVEL, HARDWARE_LEVEL, HEALTH_LEVEL,
-    LARGEST_BLOB_BYTES, LOCALITY_LEVEL, MemberKey, NodeName, OFF_PLATFORM_LEVEL, TRUE_END_LEVEL,
+    AGENT_KEYS_LEVEL, BACK_OFF_LEVEL, Epoch, FAILED_LAUNCHES, Fault, GANG_NETWORKS_LEVEL,
+    HARDWARE_LEVEL, HEALTH_LEVEL, LARGEST_BLOB_BYTES, LOCALITY_LEVEL, MemberKey, NodeName,
+    OFF_PLATFORM_LEVEL, Role, SILENT, TRUE_END_LEVEL,
 };
 use platform_transport::{Party, Subject};
 use std::collections::BTreeSet;

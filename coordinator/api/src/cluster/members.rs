@@ -7,7 +7,6 @@ use crate::server::{ApiError, App, Call};
 use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
-use coordinator_admission::policy::Role;
 use coordinator_core::cluster::{Holder, JoinToken, Joiner, LONGEST_JOIN_US};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::{Event, State as CoreState};
@@ -20,7 +19,7 @@ use platform_proto::http::{
     JoinRequest, JoinTokenCreated, JoinTokenRequest, LeaderRequest, NewCoordinator, RenewalAnswer,
     RenewalRequest,
 };
-use platform_spec::{FEATURE_LEVEL, LEADER, NodeName};
+use platform_spec::{FEATURE_LEVEL, LEADER, NodeName, Role};
 use platform_transport::{Party, Subject};
 use std::collections::BTreeMap;
 use std::time::SystemTime;

@@ -4,11 +4,10 @@ use super::convert::{health, node};
 use crate::server::{ApiError, App, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::{Path, State};
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::unknown_node;
 use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
-use platform_spec::{DeviceId, NodeName, TRUE_END_LEVEL};
+use platform_spec::{DeviceId, NodeName, Role, TRUE_END_LEVEL};
 
 /// Default time until a drain stops the remaining runs: long enough for a checkpoint.
 const DEFAULT_DRAIN_MS: u64 = 10 * 60 * 1000;

@@ -3,7 +3,6 @@
 use crate::server::{ApiError, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{AllowNetwork, Command, RemoveChannel, SetChannel, SetMailServer};
 use coordinator_core::notifications::{
     Channel, ChannelKey, ChannelOwner, ChannelTarget, MailSettings, Topic,
@@ -15,7 +14,7 @@ use platform_proto::http::{
     ChannelList, ChannelRequest, ChannelTest, ChannelView, MailServerRequest, MailServerView,
     NetworkRequest, NotificationSettings,
 };
-use platform_spec::{TenantName, UserName};
+use platform_spec::{Role, TenantName, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -1,21 +1,20 @@
 //! Settings of platform engineers: tenants, quotas, pools and policy; and who the caller is.
 
-use super::convert::{policy, quota};
+use super::convert::quota;
 use crate::access::sso;
-use crate::runs::convert::spec;
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::{Path, State};
-use coordinator_admission::policy::{Pool, PoolOrder, Role};
 use coordinator_core::commands::{self, Command, ParentChange, QuotaChange};
 use coordinator_core::state::State as Replicated;
 use coordinator_scheduler::forecast;
+use coordinator_services::time_zone;
 use platform_proto::http::{
     ExceptionRequest, ExceptionView, PolicyTest, PolicyTested, PolicyView, PoolList, PoolRequest,
     PoolView, QuotaList, QuotaRequest, QuotaView, RefusedUnderPolicy, TenantChange, TenantList,
     TenantRequest, TenantView,
 };
-use platform_spec::{Exception, PoolName, TenantName};
+use platform_spec::{Exception, Policy, Pool, PoolName, PoolOrder, Role, TenantName, check_loader};
 use std::collections::BTreeMap;
 
 /// Most runs that one test of a policy checks: it takes a few milliseconds, in which no change is applied.
@@ -315,10 +314,10 @@ pub async fn set_pool(
 
 /// GET /v1/policy.
 pub async fn policy(State(app): State<App>) -> Json<PolicyView> {
-    Json(
-        app.driver
-            .read(|state| policy::policy_view(state.policy(), sso::policy(state))),
-    )
+    Json(app.driver.read(|state| PolicyView {
+        sign_on: sso::policy(state),
+        ..state.policy().into()
+    }))
 }
 
 /// PUT /v1/policy.
@@ -338,7 +337,7 @@ pub async fn set_policy(
     }
     let policy_asked = app
         .driver
-        .read(|state| policy::policy_from_http(request, state.policy()))?;
+        .read(|state| Policy::from_wire(request, state.policy(), time_zone::look_up))?;
     let command = Command::SetPolicy(commands::SetPolicy {
         policy: Box::new(policy_asked),
     });
@@ -353,10 +352,10 @@ pub async fn test_policy(
 ) -> Result<Json<PolicyTested>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     app.driver.read(|state| {
-        let policy = policy::policy_from_http(request.policy, state.policy())?;
+        let policy = Policy::from_wire(request.policy, state.policy(), time_zone::look_up)?;
         state.check_policy(&policy)?;
         let (judged, refused) = state.rehearse(&policy, request.since_us, MOST_REHEARSED, |spec| {
-            spec::check_loader(&spec.environment)
+            Ok(check_loader(&spec.environment)?)
         });
         let refused = refused.into_iter().map(|one| RefusedUnderPolicy {
             what: one.what,

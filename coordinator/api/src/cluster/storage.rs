@@ -5,12 +5,11 @@ use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::body::Body;
 use axum::http::StatusCode;
-use coordinator_admission::policy::Role;
 use coordinator_replica::GroupStatus;
 use coordinator_replica::files::{RemovalRisk, write_quorum};
 use coordinator_tracking::{DiskSpace, hex};
 use platform_proto::http::{BackupContents, CoordinatorDisk, FileStoreView, StorageView};
-use platform_spec::INTEGRITY_LEVEL;
+use platform_spec::{INTEGRITY_LEVEL, Role};
 use std::collections::BTreeSet;
 
 /// Requests to the other coordinators would only run into a timeout.

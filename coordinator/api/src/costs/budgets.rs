@@ -4,14 +4,12 @@ use super::convert::{budget_from_http, budget_view};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::policy::Role;
 use coordinator_admission::quotas::tenant_and_above;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::budgets::{BudgetAccount, BudgetScope};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State as Replicated;
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetView};
-use platform_spec::TenantName;
+use platform_spec::{Role, TenantName, WorkloadSpec};
 
 /// Whoever is bound by a budget may read it: everybody those of cost tags, a tenant its own and those of the tenants
 /// above it. Tenant administrators also read those below, and platform administrators all.

@@ -6,7 +6,7 @@ use crate::server::schema::{Described, Types};
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::MethodFilter;
-use coordinator_admission::policy::Role;
+use platform_spec::Role;
 
 /// Who may call an operation. Handlers enforce it, and a test asks each operation as every role.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -3,9 +3,8 @@
 
 use super::builder::{Access, Describe, Operation};
 use crate::server::schema::Types;
-use coordinator_admission::policy::Role;
 use platform_proto::http::ErrorBody;
-use platform_spec::Exception;
+use platform_spec::{Exception, Role};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 

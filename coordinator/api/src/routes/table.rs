@@ -19,8 +19,8 @@ use crate::support::{adoption, adoption_report, buddies, calendar, friction, hel
 use crate::tracking::{blobs, handlers as tracking, visibility};
 use axum::http::header;
 use axum::response::IntoResponse;
-use coordinator_admission::policy::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use platform_proto::http::SIGN_ON_CALLBACK;
+use platform_spec::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::json;
 use std::sync::LazyLock;
 

@@ -7,13 +7,12 @@ use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use crate::tracking::pending_uploads;
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::policy::Role;
 use coordinator_admission::{Refusal, RefusalKind};
 use coordinator_core::arrays::Array;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State as Replicated;
 use platform_proto::http::{ArrayView, CancelRequest};
-use platform_spec::ArrayId;
+use platform_spec::{ArrayId, Role};
 use std::time::Duration;
 
 /// Shortest time between two lines of a watch: thousands of elements may change within a second.

@@ -10,7 +10,6 @@ use axum::Extension;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::Path;
 use axum::http::header;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{self, Command};
 use coordinator_services::agents::exec::Visit;
 use coordinator_services::credentials::secrets;
@@ -19,7 +18,7 @@ use platform_proto::agent::inward::Part;
 use platform_proto::agent::outward::Part as Answer;
 use platform_proto::agent::{Inward, Outward, VisitRequest};
 use platform_proto::frames::{Messages, encode};
-use platform_spec::{MemberKey, RunId};
+use platform_spec::{MemberKey, Role, RunId};
 use std::time::Duration;
 
 const IN_FLIGHT: usize = 16;

@@ -1,6 +1,6 @@
 //! Runs: submit, list, show, explain, cancel.
 
-use super::convert::{array, run, spec, start_estimate};
+use super::convert::{array, run};
 use super::{arrays, checkpoints, start_estimates};
 use crate::costs::budgets;
 use crate::server::params::{self, DEFAULT_PAGE, LARGEST_PAGE, page_size, run_id};
@@ -8,8 +8,6 @@ use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use crate::tracking::{pending_uploads, permissions};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_admission::policy::Role;
-use coordinator_admission::workload::{ArrayRequest, Submission, WorkloadSpec};
 use coordinator_admission::{Refusal, RefusalKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{Run, RunPhase};
@@ -20,7 +18,10 @@ use platform_proto::http::{
     CancelRequest, Explanation, JustifyRequest, RunList, RunSpec, RunView, SubmitRequest,
     SubmitResponse,
 };
-use platform_spec::{CHECKPOINTS_LEVEL, FIRST_NODE_LEVEL, RunId, TenantName};
+use platform_spec::{
+    ArrayRequest, CHECKPOINTS_LEVEL, FIRST_NODE_LEVEL, Role, RunId, Submission, TenantName,
+    WorkloadSpec,
+};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -51,7 +52,7 @@ impl App {
         spec: RunSpec,
     ) -> Result<WorkloadSpec, ApiError> {
         identity.require(Role::Member)?;
-        let mut spec = spec::spec_from_http(spec)?;
+        let mut spec = WorkloadSpec::from_wire(spec)?;
         // Clients add it by themselves, so it must not block submits during an upgrade.
         spec.launch
             .git
@@ -61,7 +62,7 @@ impl App {
             .driver
             .read(|state| state.policy().default_image.is_some())
         {
-            spec::check_loader(&spec.environment)?;
+            platform_spec::check_loader(&spec.environment)?;
         }
         if spec
             .tenant
@@ -235,7 +236,7 @@ fn described(
 ) -> SubmitResponse {
     let price = run::price_per_hour(state, tenant, spec);
     SubmitResponse {
-        spec: spec::spec_to_http(spec),
+        spec: spec.into(),
         price_per_hour_micro: price.micro,
         price_at_most: price.at_most,
         currency: state.policy().currency.clone(),
@@ -434,7 +435,7 @@ pub async fn explain(
             },
             reasons: waiting.reasons,
             queue_ahead: state.queues().ahead(run).unwrap_or(0),
-            outlook: outlook.map(start_estimate::outlook_view),
+            outlook,
             hint: waiting.hint,
         }))
     })
@@ -481,7 +482,7 @@ pub async fn justify(
             let run = visible(state, &identity, id)?;
             let now_us = coordinator_driver::now_us();
             let mut view = run::run_view(state, &identity, run, now_us);
-            view.justification = Some(platform_proto::http::JustificationView {
+            view.justification = Some(platform_proto::http::Justification {
                 by: identity.actor(),
                 reason: request.reason,
                 at_us: now_us,

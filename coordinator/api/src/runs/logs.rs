@@ -9,9 +9,8 @@ use crate::server::{ApiError, App, Call, Identity};
 use axum::extract::{Path, Query};
 use axum::http::header;
 use axum::response::IntoResponse as _;
-use coordinator_core::runs::MemberPhase;
 use futures::TryStreamExt;
-use platform_spec::{MemberKey, NodeName, RunId};
+use platform_spec::{MemberKey, MemberPhase, NodeName, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

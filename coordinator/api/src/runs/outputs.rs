@@ -5,11 +5,10 @@ use crate::server::params::run_id;
 use crate::server::{ApiError, Call};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::policy::Role;
 use coordinator_services::agents::convert::key_to_proto;
 use platform_proto::agent::{UploadOutputs, coordinator_message};
 use platform_proto::http::{HeldOutputs, OutputReport};
-use platform_spec::{MemberKey, utc_text};
+use platform_spec::{MemberKey, Role, utc_text};
 
 /// POST /v1/runs/{run}/outputs. Nothing is recorded: the client repeats the request until nothing is uploading.
 pub async fn upload(

@@ -2,7 +2,7 @@
 
 use super::convert::run;
 use super::handlers::visible;
-use crate::server::params::{self, page_size, run_id};
+use crate::server::params::{page_size, run_id};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use crate::serving::deployments;
 use crate::tracking::{blobs, pending_uploads, permissions};
@@ -222,7 +222,7 @@ pub async fn submit_step(
 ) -> Result<Json<StepView>, ApiError> {
     let pipeline = own_run(&identity, &run)?;
     if let Some(image) = &request.options.image {
-        params::check_image(image)?;
+        platform_spec::images::check_image(image)?;
     }
     let needs = request.needs.iter().map(|run| run_id(run));
     let needs: Vec<RunId> = needs.collect::<Result<_, _>>()?;

@@ -1,10 +1,9 @@
 //! Schedules, and the alerts of schedules and models.
 
-use super::convert::{run, spec};
+use super::convert::run;
 use crate::server::{ApiError, Call, IdempotencyKey, Identity, Owned};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{ChangeSchedule, Command, ScheduleChange, SetSchedule};
 use coordinator_core::schedules::{Schedule, ScheduleEntry, ScheduleKey};
 use coordinator_core::state::State;
@@ -13,7 +12,7 @@ use platform_proto::http::{
     AlertList, AlertView, ScheduleChangeRequest, ScheduleEntryView, ScheduleList, ScheduleRequest,
     ScheduleView,
 };
-use platform_spec::{LEADER, ScheduleName, TenantName};
+use platform_spec::{LEADER, Role, RunSpec, ScheduleName, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -86,7 +85,7 @@ fn view(
             Err(why) => why.clone(),
         },
     };
-    let mut spec = spec::spec_to_http(&schedule.spec);
+    let mut spec = RunSpec::from(&schedule.spec);
     if !identity.role.includes(Role::Member) {
         spec.environment.clear();
     }

@@ -8,7 +8,6 @@ use super::convert::run;
 use crate::server::{ApiError, App, Call, Identity, params};
 use crate::tracking::{handlers, permissions};
 use axum::Json;
-use coordinator_admission::workload::Parameter;
 use coordinator_core::costs::run_ledger_rows;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
@@ -17,7 +16,7 @@ use coordinator_tracking::search::{
     plain_param,
 };
 use platform_proto::http::{FromBooks, RunMatch, RunMatches, RunSearchRequest};
-use platform_spec::RunId;
+use platform_spec::{Parameter, RunId};
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::LazyLock;

@@ -1,13 +1,12 @@
 //! What a waiting run has before it, found by planning on a copy beside what serves everybody.
 
-use super::convert::start_estimate;
 use crate::server::{ApiError, App};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::Trial;
-use coordinator_scheduler::forecast::{self, Durations, Outlook, Start};
-use platform_proto::http::OutlookView;
+use coordinator_scheduler::forecast::{self, Durations, Start};
 use platform_spec::RunId;
+use platform_spec::runs::estimates::Outlook;
 
 /// The outlook of a run that waits; `None` when it does not.
 pub async fn of_run(app: &App, run: RunId) -> Result<Option<Outlook>, ApiError> {
@@ -18,10 +17,7 @@ pub async fn of_run(app: &App, run: RunId) -> Result<Option<Outlook>, ApiError> 
 }
 
 /// The outlook that a run would have if it were queued now.
-pub async fn of_submit(
-    app: &App,
-    submit: commands::Submit,
-) -> Result<Option<OutlookView>, ApiError> {
+pub async fn of_submit(app: &App, submit: commands::Submit) -> Result<Option<Outlook>, ApiError> {
     let (copy, durations) = app
         .driver
         .read(|state| (state.live_copy(), Durations::of(state)));
@@ -31,7 +27,7 @@ pub async fn of_submit(
         forecast::outlook(state, &durations, run, now_us)
     })
     .await?;
-    Ok(outlook.map(start_estimate::outlook_view))
+    Ok(outlook)
 }
 
 /// Whether a run would start at once if it were queued now.

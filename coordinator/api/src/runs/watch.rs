@@ -113,7 +113,7 @@ async fn follow(
 async fn add_metrics(app: &App, name: &str, line: &mut WatchLine) {
     if let Ok((latest, progress)) = app.tracking.latest(name).await {
         line.metrics = handlers::latest_view(latest);
-        line.progress = progress.map(handlers::progress_view);
+        line.progress = progress;
     }
 }
 

@@ -9,7 +9,7 @@ use coordinator_reports::friction::FrictionCause;
 use coordinator_services::credentials::secrets::NoRandomness;
 use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
-use platform_spec::InvalidName;
+use platform_spec::{InvalidName, InvalidValue};
 
 /// What a route answers when it does not answer what was asked.
 #[derive(Debug)]
@@ -133,6 +133,12 @@ impl From<Refusal> for ApiError {
                 watermark: None,
             },
         }
+    }
+}
+
+impl From<InvalidValue> for ApiError {
+    fn from(error: InvalidValue) -> Self {
+        Refusal::from(error).into()
     }
 }
 

@@ -1,11 +1,10 @@
 //! An authenticated caller, and the checks of their role, tenant and ownership.
 
 use super::error::ApiError;
-use coordinator_admission::policy::Role;
 use coordinator_core::arrays::Array;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State as Replicated;
-use platform_spec::{Epoch, RunId, TenantName, UserName};
+use platform_spec::{Epoch, Role, RunId, TenantName, UserName};
 use std::collections::BTreeSet;
 
 /// Administrators that a refusal names.

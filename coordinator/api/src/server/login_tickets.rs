@@ -6,9 +6,9 @@
 
 use super::error::ApiError;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use coordinator_core::sso::SignOnSettings;
 use coordinator_services::credentials::sso::{Sealed, SignOnClient};
 use coordinator_sso::CodeSecrets;
+use platform_spec::SignOnSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,6 @@
 //! Validation of request parameters that several features take.
 
 use super::error::ApiError;
-use platform_proto::images::ImageName;
 use platform_spec::{ArrayId, RunId};
 
 pub(crate) const DEFAULT_PAGE: usize = 50;
@@ -26,15 +25,4 @@ pub fn page_size(asked: Option<usize>) -> Result<usize, ApiError> {
 /// Reads `array-17`.
 pub fn array_id(text: &str) -> Result<ArrayId, ApiError> {
     text.parse::<ArrayId>().map_err(ApiError::from)
-}
-
-/// Whether a client names an image.
-pub fn check_image(image: &str) -> Result<(), ApiError> {
-    match ImageName::parse(image) {
-        Some(_) => Ok(()),
-        None => Err(
-            ApiError::invalid(format!("{image:?} is no name of an image"))
-                .allowed(platform_proto::images::EXAMPLE),
-        ),
-    }
 }

@@ -1,7 +1,6 @@
 //! Deployments between the core's types and the HTTP types.
 
 use crate::server::ApiError;
-use crate::server::params::check_image;
 use coordinator_admission::releases::{Goal, ReleaseSpec, ServingOverrides, Threshold};
 use coordinator_core::deployments::{Approval, Deployment, Release, ReleasePhase};
 use coordinator_core::runs::RunPhase;
@@ -9,21 +8,14 @@ use coordinator_core::state::State;
 use coordinator_scheduler::explain;
 use coordinator_scheduler::monitors::canary::{LEAST_REQUESTS, LONGEST_TRIAL_S, QUIET_FOR_S};
 use platform_proto::http::{
-    ApprovalView, DeploymentOverrides, DeploymentView, MetricGateView, ModelRoute, OverrideView,
-    ReleaseStepView, ReleaseView, ReplicaRoute, RouteTable, UsualStepView, VersionRoute,
+    ApprovalView, DeploymentOverrides, DeploymentView, MetricGateView, ModelRoute, ReleaseStepView,
+    ReleaseView, ReplicaRoute, RouteTable, UsualStepView, VersionRoute,
 };
-use platform_spec::{ModelName, ServingPolicy};
+use platform_spec::ModelName;
 use std::collections::BTreeMap;
 
 /// Releases that say how long a phase usually takes.
 const LATELY: usize = 12;
-
-/// Defaults and limits of deployments, as a client sets them.
-pub fn checked_serving(policy: ServingPolicy) -> Result<ServingPolicy, ApiError> {
-    let mut images = policy.images.values();
-    images.try_for_each(|image| check_image(image))?;
-    Ok(policy)
-}
 
 /// Overrides that a client asks for.
 pub fn overrides_from_http(asked: DeploymentOverrides) -> Result<ServingOverrides, ApiError> {
@@ -118,15 +110,7 @@ pub fn planned_view(spec: &ReleaseSpec, user: &str) -> ReleaseView {
             value: request.score.as_ref().map(|score| score.value),
             measured: request.score.as_ref().map(|score| score.metric.clone()),
         },
-        overrides: spec
-            .overrides
-            .iter()
-            .map(|one| OverrideView {
-                key: one.key.clone(),
-                before: one.before.clone(),
-                after: one.after.clone(),
-            })
-            .collect(),
+        overrides: spec.overrides.clone(),
         reason: request.reason.clone(),
         approval: None,
         tags: request.tags.clone(),

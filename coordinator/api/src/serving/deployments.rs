@@ -9,7 +9,6 @@ use crate::tracking::permissions;
 use axum::Json;
 use axum::extract::{Path, Query};
 use bytes::Bytes;
-use coordinator_admission::policy::Role;
 use coordinator_admission::releases::scores::{flaw, judged_by};
 use coordinator_admission::releases::{
     DeployRequest, Goal, MODEL_FOLDER, REQUIREMENTS_FILE, least_accuracy,
@@ -18,13 +17,14 @@ use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::{Deployment, unknown_deployment};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State as Replicated;
-use coordinator_tracking::{ModelVersion, RegisteredModel, TrackedRun};
+use coordinator_tracking::{RegisteredModel, TrackedRun};
 use platform_proto::http::{
-    ApprovalList, ArtifactView, ConsentRequest, DeploymentChange, DeploymentList,
-    DeploymentRequest, DeploymentView, FromBooks, TrafficHistory, TrafficMinute,
+    ApprovalList, Artifact, ConsentRequest, DeploymentChange, DeploymentList, DeploymentRequest,
+    DeploymentView, FromBooks, TrafficHistory, TrafficMinute,
 };
+use platform_spec::tracking::ModelVersion;
 use platform_spec::{
-    INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PIPELINE_TAG, PoolName, STEP_TAG, TenantName,
+    INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PIPELINE_TAG, PoolName, Role, STEP_TAG, TenantName,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -396,16 +396,16 @@ struct Files {
 impl Files {
     fn of(version: &ModelVersion) -> Self {
         let requirements = Bytes::from(requirements(&version.manifest));
-        let mut files: Vec<ArtifactView> = version
+        let mut files: Vec<Artifact> = version
             .files
             .iter()
-            .map(|file| ArtifactView {
+            .map(|file| Artifact {
                 path: format!("{MODEL_FOLDER}/{}", file.path),
                 sha256: file.sha256.clone(),
                 size_bytes: file.size_bytes,
             })
             .collect();
-        files.push(ArtifactView {
+        files.push(Artifact {
             path: REQUIREMENTS_FILE.to_owned(),
             sha256: address(&requirements),
             size_bytes: requirements.len() as u64,

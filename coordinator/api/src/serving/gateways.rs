@@ -4,11 +4,10 @@ use super::convert::route_table;
 use crate::server::{ApiError, Call};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_admission::policy::Role;
 use platform_proto::http::{
     REPLICA_END_WAIT_MS, ROUTES_WAIT_MS, ReplicaEnd, RouteTable, TrafficReport,
 };
-use platform_spec::RunId;
+use platform_spec::{Role, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;

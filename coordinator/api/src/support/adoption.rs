@@ -5,9 +5,9 @@ use crate::costs::report::{held, whole_gpu_us, window};
 use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::extract::Query;
-use coordinator_admission::policy::Role;
-use coordinator_tracking::{CostBy, CostReport, OffPlatformTotal as Beside};
+use coordinator_tracking::{CostBy, CostReport};
 use platform_proto::http::{AdoptionReport, FromBooks, OffPlatformTotal};
+use platform_spec::Role;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -45,7 +45,7 @@ pub async fn adoption(
         off_platform_gpu_us: beside.iter().map(|total| total.gpu_us).sum(),
         earlier_gpu_us: whole_gpu_us(earlier_runs.total().gpu_milli_us),
         earlier_off_platform_gpu_us: earlier_beside.iter().map(|total| total.gpu_us).sum(),
-        off_platform: beside.into_iter().map(off_platform).collect(),
+        off_platform: beside,
         simulated: runs.simulated(),
     };
     app.with_missing(earlier_us, report).await
@@ -60,16 +60,7 @@ async fn used(
     app: &App,
     since_us: u64,
     until_us: u64,
-) -> Result<(CostReport, Vec<Beside>), ApiError> {
+) -> Result<(CostReport, Vec<OffPlatformTotal>), ApiError> {
     let (runs, _) = held(app, CostBy::User, (since_us, until_us), None).await?;
     Ok((runs, app.tracking.off_platform(since_us, until_us).await?))
-}
-
-fn off_platform(total: Beside) -> OffPlatformTotal {
-    OffPlatformTotal {
-        user: total.user,
-        command: total.command,
-        nodes: total.nodes,
-        gpu_us: total.gpu_us,
-    }
 }

@@ -3,7 +3,6 @@
 use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::extract::Query;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{Command, Notify};
 use coordinator_core::notifications::{Audience, Topic};
 use coordinator_core::state::{Event, State};
@@ -13,7 +12,7 @@ use coordinator_reports::adoption::{
 use coordinator_services::support::adoption::{Gathering, saved_by_sharing};
 use coordinator_services::support::friction;
 use coordinator_services::time_zone;
-use platform_spec::{HOUR_US, LEADER, PEOPLE_LEVEL};
+use platform_spec::{HOUR_US, LEADER, PEOPLE_LEVEL, Role};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;

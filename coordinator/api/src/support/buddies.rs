@@ -3,11 +3,10 @@
 use crate::server::{ApiError, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::ChangeSupport;
 use coordinator_services::support::newcomers;
-use platform_proto::http::{BuddyList, BuddyRequest, BuddyView};
-use platform_spec::UserName;
+use platform_proto::http::{BuddyList, BuddyRequest};
+use platform_spec::{Role, UserName};
 
 /// GET /v1/buddies.
 pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
@@ -20,14 +19,9 @@ pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
             .buddies
             .iter()
             .filter(|pair| sees(&pair.user) || sees(&pair.buddy));
-        let pairs = pairs.map(|pair| BuddyView {
-            user: pair.user.to_string(),
-            buddy: pair.buddy.to_string(),
-            since_us: pair.since_us,
-        });
         let waiting = newcomers::waiting(support, &people, now_us).into_iter();
         BuddyList {
-            buddies: pairs.collect(),
+            buddies: pairs.cloned().collect(),
             volunteers: support
                 .volunteers
                 .iter()

@@ -4,14 +4,13 @@ use super::changes::checked_text;
 use crate::server::{ApiError, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::ChangeSupport;
 use coordinator_services::support::calendar::{self, WEEK_US};
 use coordinator_tracking::{Edits, Which};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use platform_proto::http::{CalendarList, CalendarNotice, CalendarView, NoticeRequest};
-use platform_spec::{CalendarEntry, user_actor};
+use platform_spec::{CalendarEntry, Role, user_actor};
 use serde::{Deserialize, Serialize};
 
 const LONGEST_TEXT: usize = 200;

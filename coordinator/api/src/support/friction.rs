@@ -7,7 +7,6 @@ use axum::extract::{MatchedPath, Query, Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{ChangeSupport, Command};
 use coordinator_reports::friction::{
     FrictionBatch, FrictionCause, FrictionEvent, FrictionReport, MOST_PER_USER, NextStep, clusters,
@@ -17,7 +16,7 @@ use coordinator_services::support::calendar::WEEK_US;
 use coordinator_services::support::friction;
 use coordinator_tracking::AuditFilter;
 use platform_proto::http::{FrictionCounting, FromBooks};
-use platform_spec::user_actor;
+use platform_spec::{Role, user_actor};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,11 +5,10 @@ use crate::server::{ApiError, App, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{
     AddNote, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
 };
-use coordinator_core::people::{AdoptionNote, NoteKind, PersonDetails, Stay};
+use coordinator_core::people::{AdoptionNote, PersonDetails, Stay};
 use coordinator_core::state::{Event, State};
 use coordinator_reports::adoption::{Action, Period, date_of, start_us};
 use coordinator_services::support::adoption::{Entry, Gathering, directory};
@@ -18,10 +17,10 @@ use coordinator_services::time_zone::zone;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use platform_proto::http::{
-    FrictionView, NoteList, NoteRequest, NoteSubject, NoteView, PeopleImport, PeopleImported,
-    PersonList, PersonRecord, PersonRow, PersonView, StayView,
+    FrictionView, NoteList, NoteRequest, NoteView, PeopleImport, PeopleImported, PersonList,
+    PersonRecord, PersonRow, PersonView, StayView,
 };
-use platform_spec::{HOUR_US, UserName};
+use platform_spec::{HOUR_US, Role, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -250,11 +249,7 @@ async fn record(app: &App, user: &UserName) -> Result<Json<PersonRecord>, ApiErr
 fn note_view(number: u64, note: &AdoptionNote, zone: &TimeZone) -> NoteView {
     NoteView {
         number,
-        kind: match note.kind {
-            NoteKind::Deployment => NoteSubject::Deployment,
-            NoteKind::Experiment => NoteSubject::Experiment,
-            NoteKind::Help => NoteSubject::Help,
-        },
+        kind: note.kind,
         count: note.count,
         date: date_of(note.at_us, zone).to_string(),
         text: note.text.clone(),
@@ -289,11 +284,7 @@ pub async fn add_note(
             .allowed(format!("2000-01-01 to {today}")));
     }
     let note = AdoptionNote {
-        kind: match request.kind {
-            NoteSubject::Deployment => NoteKind::Deployment,
-            NoteSubject::Experiment => NoteKind::Experiment,
-            NoteSubject::Help => NoteKind::Help,
-        },
+        kind: request.kind,
         count: request.count,
         // Noon, so that the note keeps its day if the platform moves to a nearby time zone.
         at_us: start_us(date, &zone) + 12 * HOUR_US,

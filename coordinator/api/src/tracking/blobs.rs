@@ -11,11 +11,10 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{Method, StatusCode, header};
 use bytes::Bytes;
-use coordinator_admission::policy::Role;
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
-use platform_proto::http::{ArtifactView, FileList};
-use platform_spec::{LARGEST_BLOB_BYTES, TenantName, is_sha256};
+use platform_proto::http::{Artifact, FileList};
+use platform_spec::{LARGEST_BLOB_BYTES, Role, TenantName, is_sha256};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
@@ -40,7 +39,7 @@ pub fn address(bytes: &[u8]) -> String {
 }
 
 /// A list of files, as nodes read it.
-pub fn list_of(files: Vec<ArtifactView>) -> Bytes {
+pub fn list_of(files: Vec<Artifact>) -> Bytes {
     serde_json::to_vec(&FileList { files })
         .map(Bytes::from)
         .unwrap_or_default()

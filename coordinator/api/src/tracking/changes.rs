@@ -5,10 +5,10 @@
 
 use super::permissions::platform_run;
 use crate::server::{ApiError, Call, Owned};
-use coordinator_admission::policy::Role;
 use coordinator_core::commands::{AuditChange, Command};
-use coordinator_tracking::{Artifact, RunSummary};
-use platform_spec::{TenantName, UserName};
+use coordinator_tracking::RunSummary;
+use platform_spec::tracking::Artifact;
+use platform_spec::{Role, TenantName, UserName};
 
 /// Longer texts are truncated in the audit log.
 const MAX_AUDITED_CHARS: usize = 1_024;

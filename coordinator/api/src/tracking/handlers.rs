@@ -7,17 +7,16 @@ use crate::server::{ApiError, App, Call, Identity};
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query};
-use coordinator_admission::policy::Role;
 use coordinator_core::runs::{MemberEnd, RunPhase};
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking as store;
 use coordinator_tracking::TrackingError;
 use coordinator_tracking::search::{Filter, Order, RUNS};
 use platform_proto::http::{
-    ArtifactView, FromBooks, JournalAnswer, MetricLatest, MetricPoint, MetricSeries, ModelList,
-    ModelVersionView, ModelView, Progress, RecordResult, TrackedList, TrackedRun,
+    FromBooks, JournalAnswer, MetricLatest, MetricSeries, ModelList, ModelVersion, ModelView,
+    RecordResult, TrackedList, TrackedRun,
 };
-use platform_spec::ArrayId;
+use platform_spec::{ArrayId, Role};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -321,15 +320,7 @@ pub async fn series(
     Ok(Json(MetricSeries {
         key: query.key,
         count: series.count,
-        points: series
-            .points
-            .into_iter()
-            .map(|point| MetricPoint {
-                step: point.step,
-                time_us: point.time_us,
-                value: point.value,
-            })
-            .collect(),
+        points: series.points,
     }))
 }
 
@@ -374,34 +365,6 @@ pub fn latest_view(latest: BTreeMap<String, store::Latest>) -> BTreeMap<String, 
         .collect()
 }
 
-/// Progress as clients read it.
-pub fn progress_view(progress: store::Progress) -> Progress {
-    Progress {
-        done: progress.done,
-        total: progress.total,
-    }
-}
-
-fn artifact_view(artifact: store::Artifact) -> ArtifactView {
-    ArtifactView {
-        path: artifact.path,
-        sha256: artifact.sha256,
-        size_bytes: artifact.size_bytes,
-    }
-}
-
-fn version_view(version: store::ModelVersion) -> ModelVersionView {
-    ModelVersionView {
-        name: version.name,
-        version: version.version,
-        run: version.run,
-        framework: version.framework,
-        created_us: version.created_us,
-        manifest: version.manifest,
-        files: version.files.into_iter().map(artifact_view).collect(),
-    }
-}
-
 async fn model_view(
     app: &App,
     identity: &Identity,
@@ -420,14 +383,13 @@ async fn model_view(
         identity.may_see_named(&model.tenant)
     };
     let versions = model.versions.into_iter().map(|version| {
-        let view = version_view(version);
         if is_shown {
-            return view;
+            return version;
         }
-        ModelVersionView {
+        ModelVersion {
             manifest: serde_json::json!({}),
             files: Vec::new(),
-            ..view
+            ..version
         }
     });
     Ok(ModelView {
@@ -454,7 +416,7 @@ fn summary_view(run: store::RunSummary) -> TrackedRun {
         metrics: BTreeMap::new(),
         artifacts: Vec::new(),
         models: Vec::new(),
-        progress: run.progress.map(progress_view),
+        progress: run.progress,
         checkpoints: Vec::new(),
         resumes: Vec::new(),
         outputs: Vec::new(),
@@ -467,8 +429,8 @@ pub(crate) fn tracked_view(run: store::TrackedRun) -> TrackedRun {
     TrackedRun {
         params: run.params,
         metrics: latest_view(run.metrics),
-        artifacts: run.artifacts.into_iter().map(artifact_view).collect(),
-        models: run.models.into_iter().map(version_view).collect(),
+        artifacts: run.artifacts,
+        models: run.models,
         ..summary_view(run.summary)
     }
 }

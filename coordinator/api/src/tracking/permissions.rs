@@ -1,10 +1,9 @@
 //! Ids of tracked runs, and who may see them.
 
 use crate::server::{ApiError, App, Identity};
-use coordinator_admission::policy::Role;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking as store;
-use platform_spec::RunId;
+use platform_spec::{Role, RunId};
 
 /// The run of the platform to which a tracked run belongs.
 pub fn platform_run(tracked: &str) -> Option<RunId> {

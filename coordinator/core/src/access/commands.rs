@@ -5,10 +5,9 @@ use crate::audit::Record;
 use crate::notifications::ChannelOwner;
 use crate::schedules::{ScheduleKey, SchedulePause};
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::policy::Role;
 use coordinator_admission::{Refusal, RefusalKind, ensure};
 use platform_spec::{
-    DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, INVITATIONS_LEVEL, LEADER, PEOPLE_LEVEL, TenantName,
+    DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, INVITATIONS_LEVEL, LEADER, PEOPLE_LEVEL, Role, TenantName,
     UserName,
 };
 use serde::{Deserialize, Serialize};

@@ -5,9 +5,8 @@
 
 use super::types::{Grantor, Token};
 use crate::state::State;
-use coordinator_admission::policy::Role;
 use coordinator_admission::{Refusal, RefusalKind, ensure};
-use platform_spec::{INTEGRITY_LEVEL, UserName, tenant_of, without_tenant};
+use platform_spec::{INTEGRITY_LEVEL, Role, UserName, tenant_of, without_tenant};
 
 /// Maximum length of a chain of delegated tokens. Every request walks its token's chain.
 const MAX_DEPTH: usize = 8;

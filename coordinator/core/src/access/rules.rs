@@ -2,9 +2,8 @@
 
 use super::types::Token;
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::Role;
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::INTEGRITY_LEVEL;
+use platform_spec::{INTEGRITY_LEVEL, Role};
 
 impl State {
     pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> Outcome {

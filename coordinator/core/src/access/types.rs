@@ -1,7 +1,6 @@
 //! Tokens and their grantors.
 
-use coordinator_admission::policy::Role;
-use platform_spec::{TenantName, UserName};
+use platform_spec::{Role, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 
 /// A bearer token, hashed.

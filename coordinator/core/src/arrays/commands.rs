@@ -2,9 +2,7 @@
 
 use crate::audit::{Record, of_spec};
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::policy::Role;
-use coordinator_admission::workload::{ArrayRequest, WorkloadSpec};
-use platform_spec::{ArrayId, TenantName, UserName};
+use platform_spec::{ArrayId, ArrayRequest, Role, TenantName, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 
 /// Queue an array of runs.

@@ -10,12 +10,13 @@ use super::types::Array;
 use crate::costs;
 use crate::runs::{Cancellation, Run, RunOutcome, RunPhase, StopReason, home};
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::Role;
 use coordinator_admission::runs::Admitted;
 use coordinator_admission::runs::arrays::{self, Elements};
-use coordinator_admission::workload::{ArrayRequest, Element, Submission, WorkloadSpec};
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{ArrayId, LedgerRow, RunId, TenantName, UserName};
+use platform_spec::{
+    ArrayId, ArrayRequest, Element, LedgerRow, Role, RunId, Submission, TenantName, UserName,
+    WorkloadSpec,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -9,9 +9,9 @@ use crate::commands::{
     RollBack, Scale, SetBudget, SetCoordinator, SetException, SetPolicy, SetPool, SetTenant,
     Shadow, StopServing, Submit, SubmitArray,
 };
-use coordinator_admission::policy::{HealthPolicy, Policy, Role};
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{ServingPolicy, TenantName, UserName};
+use platform_spec::{
+    HealthPolicy, Policy, Role, ServingPolicy, TenantName, UserName, WorkloadSpec,
+};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 

@@ -3,9 +3,7 @@
 //! It is JSON with the names and values that the command has, hashed as it is written. So it must come out the same on
 //! every coordinator: values are written in the order in which they are given, and no map without an order is used.
 
-use coordinator_admission::policy::Role;
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{ModelName, TenantName, UserName};
+use platform_spec::{ModelName, Role, TenantName, UserName, WorkloadSpec};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -11,9 +11,8 @@ use crate::audit::Record;
 use crate::runs::{Run, RunPhase};
 use crate::state::{Event, Outcome, State};
 use coordinator_admission::quotas::tenant_and_above;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{MemberKey, RunId, TenantName};
+use platform_spec::{MemberKey, RunId, TenantName, WorkloadSpec};
 
 /// Budgets in all: every team of a large company, for itself and for its projects.
 const MOST_BUDGETS: usize = 1_000;

@@ -3,10 +3,9 @@
 use super::types::{
     Budget, BudgetMeter, BudgetPeriod, BudgetScope, charge_micro, money_figure, money_text,
 };
-use coordinator_admission::policy::Policy;
 use coordinator_admission::quotas::Tenant;
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{TenantName, Zone, is_name};
+use platform_spec::{Policy, TenantName, Zone, is_name};
 use std::collections::BTreeMap;
 
 /// A thousand million of any currency.

@@ -1,10 +1,9 @@
 //! Prices come into effect at their moment, and every live grant is charged by them from then on.
 
 use crate::nodes::Node;
-use crate::runs::MemberPhase;
 use crate::state::State;
-use coordinator_admission::Refusal;
-use coordinator_admission::policy::{Policy, ScheduledPrice};
+use coordinator_admission::{Refusal, discount_percent};
+use platform_spec::{MemberPhase, Policy, ScheduledPrice};
 
 /// Prices to come: a few changes a year of a few dozen models.
 const MOST_SCHEDULED_PRICES: usize = 512;
@@ -62,9 +61,7 @@ impl State {
             let Some(run) = self.runs.get_mut(id) else {
                 continue;
             };
-            let discount = self
-                .policy
-                .discount_percent(&self.tenants, &run.tenant, &run.spec);
+            let discount = discount_percent(&self.policy, &self.tenants, &run.tenant, &run.spec);
             let Some(attempt) = run.attempts.last_mut() else {
                 continue;
             };

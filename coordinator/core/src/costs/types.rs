@@ -1,8 +1,7 @@
 //! What finance needs beside the ledger: list prices, devices and chargeback rules, as they were at each time.
 
-use coordinator_admission::policy::Policy;
 use coordinator_admission::quotas::TenantTree;
-use platform_spec::{FinancePolicy, NodeName};
+use platform_spec::{FinancePolicy, NodeName, Policy};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

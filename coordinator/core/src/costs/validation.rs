@@ -1,9 +1,8 @@
 //! Which discounts, cost centres and shared cost a policy may have.
 
-use coordinator_admission::policy::Policy;
 use coordinator_admission::quotas::TenantTree;
 use coordinator_admission::{Refusal, Selector, ensure, list};
-use platform_spec::{SharedCost, TenantName, is_name};
+use platform_spec::{Policy, SharedCost, TenantName, is_name};
 
 /// Discounts are looked through for each run that starts.
 const MOST_DISCOUNTS: usize = 200;

@@ -1,6 +1,6 @@
 //! The dependents of each run and array.
 
-use coordinator_admission::workload::Submission;
+use platform_spec::Submission;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Held runs and arrays by what they wait for.

@@ -7,9 +7,8 @@
 
 use crate::runs::{Cancellation, RunOutcome, RunPhase};
 use crate::state::{Event, State};
-use coordinator_admission::workload::{Condition, Dependency, Submission, WorkloadSpec};
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::TenantName;
+use platform_spec::{Condition, Dependency, Submission, TenantName, WorkloadSpec};
 use std::sync::Arc;
 
 /// The most that one run may follow: each is looked at whenever one of them ends.

@@ -3,11 +3,10 @@
 use super::types::{self, FallenAccuracy};
 use crate::audit::{Record, release};
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::policy::Role;
 use coordinator_admission::releases::DeployRequest;
 use platform_spec::{
     DEPLOYMENTS_LEVEL, HEALTH_LEVEL, INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PIPELINES_LEVEL,
-    TenantName, UserName,
+    Role, TenantName, UserName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -11,8 +11,7 @@ use crate::nodes::NodeCondition;
 use crate::runs::{Cancellation, Member, MemberEnd, Run, RunOutcome, RunPhase, StopReason};
 use crate::state::{Event, Outcome, State};
 use coordinator_admission::releases::Goal;
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{ModelName, RunId, TenantName};
+use platform_spec::{ModelName, RunId, TenantName, WorkloadSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

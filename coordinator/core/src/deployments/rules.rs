@@ -7,10 +7,9 @@ use super::types::{
     Approval, Consent, Deployment, FallenAccuracy, Release, ReleasePhase, ReleaseStep,
 };
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::Role;
 use coordinator_admission::releases::{self, AdmittedRelease, DeployRequest, Goal};
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{ModelName, TenantName, UserName, may_be_one, names_tenant, tenant_of};
+use platform_spec::{ModelName, Role, TenantName, UserName, may_be_one, names_tenant, tenant_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

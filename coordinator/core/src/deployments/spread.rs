@@ -5,8 +5,7 @@ use crate::placement::Placement;
 use crate::runs::Run;
 use crate::state::State;
 use coordinator_admission::NodeDescription;
-use coordinator_admission::workload::ServingPart;
-use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId};
+use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId, ServingPart};
 use std::collections::BTreeSet;
 
 impl State {

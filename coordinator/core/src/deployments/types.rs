@@ -1,8 +1,7 @@
 //! Deployments: the versions of a registered model that are served, and how far each is on its way.
 
 use coordinator_admission::releases::{Goal, ReleaseSpec, needed_mib};
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{ModelName, RunId, TenantName, UserName};
+use platform_spec::{ModelName, RunId, TenantName, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

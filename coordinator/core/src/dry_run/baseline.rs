@@ -6,8 +6,7 @@ use crate::costs::run_ledger_rows;
 use crate::nodes::{Node, NodeCondition};
 use crate::runs::{Run, RunPhase};
 use crate::state::State;
-use coordinator_admission::policy::{Policy, TagMode};
-use platform_spec::{RunId, RunPolicy};
+use platform_spec::{Policy, RunId, RunPolicy, TagMode};
 use std::sync::Arc;
 
 impl State {

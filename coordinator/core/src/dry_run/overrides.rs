@@ -2,8 +2,7 @@
 
 use crate::runs::RunPhase;
 use crate::state::State;
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 use std::sync::Arc;
 
 impl State {

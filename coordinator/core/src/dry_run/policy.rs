@@ -2,10 +2,8 @@
 
 use crate::audit;
 use crate::state::State;
-use coordinator_admission::policy::Policy;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, Surroundings, releases, runs};
-use platform_spec::{TenantName, UserName};
+use platform_spec::{Policy, TenantName, UserName, WorkloadSpec};
 
 /// Somebody who would have been refused.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,8 +2,7 @@
 //! for, when, and how long it held what it was given.
 
 use crate::runs::{Run, RunOutcome, RunPhase};
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{ArrayId, LedgerRow, RunId, TenantName, UserName};
+use platform_spec::{ArrayId, LedgerRow, RunId, Spell, TenantName, UserName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// A run of a period that is over, or goes on.
@@ -49,17 +48,6 @@ impl Charge {
                 .saturating_add(u128::from(clipped.cost_micro()));
         }
     }
-}
-
-/// A time in which a run held devices.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Spell {
-    /// When they were granted.
-    pub placed_us: u64,
-    /// When the last was released; absent: it holds them.
-    pub ended_us: Option<u64>,
-    /// It was stopped for another run.
-    pub preempted: bool,
 }
 
 impl PastRun {

@@ -2,8 +2,7 @@
 
 use crate::audit::Record;
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::policy::Fault;
-use platform_spec::{DeviceId, HEALTH_LEVEL, NodeName};
+use platform_spec::{DeviceId, Fault, HEALTH_LEVEL, NodeName};
 use serde::{Deserialize, Serialize};
 
 /// Record all faults that an agent sees on its node and devices.

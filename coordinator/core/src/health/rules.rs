@@ -4,9 +4,8 @@ use super::types::{KnownFault, MOST_FAULTS, known_after};
 use crate::nodes::{NodeCondition, unknown_node};
 use crate::runs::StopReason;
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::{Fault, FaultResponse};
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{DeviceId, NodeName, RunId};
+use platform_spec::{DeviceId, Fault, FaultResponse, NodeName, RunId};
 use std::collections::BTreeSet;
 
 /// What an operator's own quarantine is called among the faults.

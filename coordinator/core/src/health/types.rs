@@ -3,8 +3,7 @@
 //! An agent says what it sees, and nothing of what follows: that is the policy's, so that it is the same on
 //! every node, survives an agent's restart, and stands in the audit.
 
-use coordinator_admission::policy::{Fault, FaultResponse, HealthPolicy};
-use platform_spec::DeviceId;
+use platform_spec::{DeviceId, Fault, FaultResponse, HealthPolicy};
 use serde::{Deserialize, Serialize};
 
 /// A fault with what was done about it.
@@ -118,7 +117,7 @@ pub fn known_after(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_admission::policy::FAILED_LAUNCHES;
+    use platform_spec::FAILED_LAUNCHES;
 
     const BOOT: &str = "boot-1";
 
@@ -138,9 +137,7 @@ mod tests {
 
     #[test]
     fn a_fault_is_answered_by_its_own_line_then_the_longest_prefix_then_by_being_shown() {
-        use coordinator_admission::policy::FaultResponse::{
-            Avoid, Cordon, Ignore, Notify, Quarantine,
-        };
+        use platform_spec::FaultResponse::{Avoid, Cordon, Ignore, Notify, Quarantine};
         let mut policy = HealthPolicy::default();
         policy.responses.insert("xid-14*".to_owned(), Avoid);
         for (name, expected) in [

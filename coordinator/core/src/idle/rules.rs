@@ -10,9 +10,11 @@ use crate::budgets::money_text;
 use crate::costs::last_attempt_cost_micro;
 use crate::runs::{Cancellation, Run, RunPhase, StopReason, unknown_run};
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::{IdlePolicy, IdleStep, Idleness, Justification};
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{CHECKPOINTS_LEVEL, RunId, idle_duration, utc_text};
+use platform_spec::{
+    CHECKPOINTS_LEVEL, IdlePolicy, IdleStep, Idleness, Justification, RunId, idle_duration,
+    utc_text,
+};
 
 /// Who ends a run whose devices idled for too long.
 const BY_POLICY: &str = "the policy of idle devices";

@@ -5,9 +5,8 @@ use super::rules::unknown_node;
 use crate::placement::{MemberPlacement, Placement};
 use crate::runs::{EndKind, MemberEnd, Run};
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::workload::OnDisconnect;
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{MemberKey, NodeName, RunId};
+use platform_spec::{MemberKey, NodeName, OnDisconnect, RunId};
 use std::collections::BTreeSet;
 
 impl Run {

@@ -6,8 +6,7 @@
 use crate::state::State;
 use coordinator_admission::NodeDescription;
 use coordinator_admission::runs::default_gpus;
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 use std::sync::Arc;
 
 impl State {

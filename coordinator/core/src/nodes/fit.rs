@@ -2,7 +2,7 @@
 
 use super::types::Node;
 use coordinator_admission::runs::{Shortfall, fits};
-use coordinator_admission::workload::MemberDemand;
+use platform_spec::MemberDemand;
 
 /// Whether the demand fits beside what is granted now. Does not look at the node's condition.
 pub fn fits_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {

@@ -3,9 +3,8 @@
 use super::types::{DeviceGrants, Node, NodeCondition};
 use crate::runs::{EndKind, MemberEnd, StopReason};
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::Pool;
 use coordinator_admission::{NodeDescription, Refusal, RefusalKind};
-use platform_spec::{DeviceId, MemberKey, NodeName};
+use platform_spec::{DeviceId, MemberKey, NodeName, Pool};
 
 /// Thousandths of CPU or MiB that a node may claim: far above any machine, and far enough below
 /// 2^64 that no sum over a cluster overflows.

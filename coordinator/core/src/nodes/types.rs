@@ -1,8 +1,8 @@
 //! Nodes, the grants on their devices, and the identity of their agents.
 
 use crate::health::KnownFault;
-use coordinator_admission::{Grant, NodeDescription};
-use platform_spec::{DeviceId, MemberKey, WHOLE_DEVICE_MILLI};
+use coordinator_admission::NodeDescription;
+use platform_spec::{DeviceId, Grant, MemberKey, WHOLE_DEVICE_MILLI};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,9 +8,8 @@ use crate::audit;
 use crate::budgets::{BudgetScope, validation};
 use crate::runs::{Run, RunOutcome, RunPhase};
 use crate::state::{Event, State};
-use coordinator_admission::policy::Role;
 use coordinator_admission::quotas::tenant_and_above;
-use platform_spec::{ArrayId, ModelName, NodeName, TenantName, utc_text};
+use platform_spec::{ArrayId, ModelName, NodeName, Role, TenantName, utc_text};
 use std::collections::BTreeMap;
 
 /// How much of a reason that a user or a node has written goes into a notice.

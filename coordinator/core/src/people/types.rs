@@ -1,6 +1,6 @@
 //! The denominators of adoption that the platform cannot measure: the list of engineers, and notes of work elsewhere.
 
-use platform_spec::UserName;
+use platform_spec::{NoteKind, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -110,16 +110,4 @@ pub struct AdoptionNote {
     pub text: String,
     /// Who noted it.
     pub by: UserName,
-}
-
-/// What a note counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NoteKind {
-    /// Models deployed without the platform.
-    Deployment,
-    /// Experiments that were not logged.
-    Experiment,
-    /// Requests for help by chat, mail or in person.
-    Help,
 }

@@ -4,11 +4,10 @@ use super::types::{ModelDecision, Step, full_key};
 use crate::audit::{Record, release};
 use crate::deployments::{Release, ReleasePhase};
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, ensure};
 use platform_spec::{
     DataSource, INTEGRITY_LEVEL, LaunchOptions, ModelName, PIPELINE_TAG, PIPELINES_LEVEL, PoolName,
-    RunId, STEP_TAG, StepOptions, check_function_name,
+    RunId, STEP_TAG, StepOptions, WorkloadSpec, check_function_name,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

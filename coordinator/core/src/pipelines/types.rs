@@ -3,8 +3,7 @@
 //! Results are files of the steps' runs. The state only knows which run has computed what.
 
 use crate::runs::{Run, RunOutcome, RunPhase};
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{DataSource, ModelName, RunId, ScheduleName};
+use platform_spec::{DataSource, ModelName, RunId, ScheduleName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

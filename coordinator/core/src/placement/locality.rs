@@ -8,8 +8,7 @@ use crate::nodes::{Node, unknown_node};
 use crate::runs::Run;
 use crate::state::{Outcome, State};
 use coordinator_admission::Refusal;
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{NodeName, RunId};
+use platform_spec::{NodeName, RunId, WorkloadSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

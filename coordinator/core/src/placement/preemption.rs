@@ -6,8 +6,7 @@ use crate::nodes::fits_now;
 use crate::runs::{Run, RunPhase, StopReason};
 use crate::state::{Event, State};
 use coordinator_admission::quotas::Meter;
-use coordinator_admission::workload::MemberDemand;
-use platform_spec::{CHECKPOINTS_LEVEL, NodeName, RunId, TenantName};
+use platform_spec::{CHECKPOINTS_LEVEL, MemberDemand, NodeName, RunId, TenantName};
 use std::cmp::Ordering;
 
 impl State {

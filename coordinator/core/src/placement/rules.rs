@@ -4,14 +4,14 @@ use super::types::{MemberPlacement, Placement};
 use crate::costs;
 use crate::nodes::fits_now;
 use crate::quotas::by_model;
-use crate::runs::{
-    Attempt, DeviceGrant, EndKind, Member, MemberEnd, MemberPhase, RunPhase, StopReason,
-};
+use crate::runs::{Attempt, DeviceGrant, EndKind, Member, MemberEnd, RunPhase, StopReason};
 use crate::state::{Event, State, note_stoppable};
-use coordinator_admission::Grant;
-use coordinator_admission::workload::{MemberDemand, WorkloadSpec};
+use coordinator_admission::discount_percent;
 use core::net::IpAddr;
-use platform_spec::{Epoch, Exception, MemberKey, OutboxBody, PoolName, RunId, TenantName};
+use platform_spec::{
+    Epoch, Exception, Grant, MemberDemand, MemberKey, MemberPhase, OutboxBody, PoolName, RunId,
+    TenantName, WorkloadSpec,
+};
 use std::collections::BTreeSet;
 
 /// What a member may still add to what its run recorded.
@@ -72,7 +72,7 @@ impl State {
         }
         let borrowed_milli = self.check_quota(&tenant, &pool, &spec, asked)?;
         let demand = self.policy.demand(&spec);
-        let discount = self.policy.discount_percent(&self.tenants, &tenant, &spec);
+        let discount = discount_percent(&self.policy, &self.tenants, &tenant, &spec);
         let distinct: BTreeSet<_> = placement
             .members
             .iter()

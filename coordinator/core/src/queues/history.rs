@@ -7,8 +7,7 @@
 
 use super::durations::RecentDurations;
 use crate::runs::{EndKind, Run, RunOutcome};
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::UserName;
+use platform_spec::{UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,8 +8,7 @@
 
 use super::types::QueuePlace;
 use crate::runs::Run;
-use coordinator_admission::workload::MemberDemand;
-use platform_spec::{PoolName, RunId, TenantName};
+use platform_spec::{MemberDemand, PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where a waiting run is filed.

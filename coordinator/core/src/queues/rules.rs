@@ -10,9 +10,9 @@ use super::levels::{OVERDUE, Progression, level_of};
 use super::types::QueuePlace;
 use crate::runs::Run;
 use crate::state::State;
-use coordinator_admission::policy::{Pool, PoolOrder};
-use coordinator_admission::workload::WorkloadSpec;
-use platform_spec::{PoolName, RunId, TIME_SHARING_LEVEL, TenantName, UserName};
+use platform_spec::{
+    Pool, PoolName, PoolOrder, RunId, TIME_SHARING_LEVEL, TenantName, UserName, WorkloadSpec,
+};
 use std::cmp::Ordering;
 
 impl State {

@@ -9,8 +9,7 @@
 use super::index::Timers;
 use crate::runs::{Cancellation, Run, RunPhase};
 use crate::state::{Event, State};
-use coordinator_admission::workload::Submission;
-use platform_spec::RunId;
+use platform_spec::{RunId, Submission};
 use std::collections::BTreeSet;
 
 /// Who ends a run that did not start in time.

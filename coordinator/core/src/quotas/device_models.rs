@@ -8,8 +8,7 @@ use super::index::Counts;
 use crate::runs::{DeviceGrant, Run};
 use crate::state::State;
 use coordinator_admission::quotas::{self, Meter, Quota, Spare};
-use coordinator_admission::workload::{MemberDemand, WorkloadSpec};
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{MemberDemand, PoolName, TenantName, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Thousandths of devices of each model among these.

@@ -4,7 +4,7 @@
 use crate::runs::Member;
 use crate::state::State;
 use coordinator_admission::runs::gpu_memory_sums;
-use coordinator_admission::workload::WorkloadSpec;
+use platform_spec::WorkloadSpec;
 use std::collections::BTreeMap;
 
 impl State {

@@ -4,9 +4,8 @@ use super::commands::QuotaChange;
 use crate::state::{Event, Outcome, State};
 use coordinator_admission::quotas::{self, Meter, Quota, Standing, tenant_and_above};
 use coordinator_admission::runs::unknown_pool;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, gpus};
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{PoolName, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 const MOST_QUOTA_MILLI: u64 = 1_000_000_000;

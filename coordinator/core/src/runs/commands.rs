@@ -1,13 +1,11 @@
 //! Commands by which users control runs and agents report on them.
 
-use super::types::{MemberEnd, MemberPhase};
+use super::types::MemberEnd;
 use crate::audit::{Record, of_spec};
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::policy::Role;
-use coordinator_admission::workload::WorkloadSpec;
 use platform_spec::{
-    Epoch, HEALTH_LEVEL, MemberKey, NodeName, RESULTS_LEVEL, RunId, TRUE_END_LEVEL, TenantName,
-    UserName,
+    Epoch, HEALTH_LEVEL, MemberKey, MemberPhase, NodeName, RESULTS_LEVEL, Role, RunId,
+    TRUE_END_LEVEL, TenantName, UserName, WorkloadSpec,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

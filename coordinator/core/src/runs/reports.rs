@@ -1,10 +1,10 @@
 //! What agents say of their members. An older epoch can write nothing.
 
 use super::commands::MemberReport;
-use super::types::{EndKind, Member, MemberEnd, MemberPhase};
+use super::types::{EndKind, Member, MemberEnd};
 use crate::nodes::NodeCondition;
 use crate::state::{Event, State};
-use platform_spec::NodeName;
+use platform_spec::{MemberPhase, NodeName};
 
 /// Launches in a row that may fail by a node's own fault before it is cordoned: one node with a full
 /// disk must not swallow the queue.

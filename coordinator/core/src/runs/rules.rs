@@ -1,14 +1,15 @@
 //! Submitting, cancelling, queueing again and ending runs.
 
 use super::types::{
-    Attempt, Cancellation, EndKind, MemberEnd, MemberPhase, Run, RunOutcome, RunPhase, StopReason,
+    Attempt, Cancellation, EndKind, MemberEnd, Run, RunOutcome, RunPhase, StopReason,
 };
 use crate::state::{Event, Outcome, State, note_stoppable};
-use coordinator_admission::policy::Role;
 use coordinator_admission::runs::{self, Admitted};
-use coordinator_admission::workload::{Element, Submission, WorkloadSpec};
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{CHECKPOINTS_LEVEL, RunId, TenantName, UserName, names_tenant};
+use platform_spec::{
+    CHECKPOINTS_LEVEL, Element, MemberPhase, Role, RunId, Submission, TenantName, UserName,
+    WorkloadSpec, names_tenant,
+};
 use std::sync::Arc;
 
 /// Attempts that the platform may lose before it says that this run cannot be kept alive here.

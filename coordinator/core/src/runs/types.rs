@@ -1,9 +1,10 @@
 //! Runs, their attempts and members, and how each may end.
 
-use coordinator_admission::policy::{Idleness, Justification};
-use coordinator_admission::workload::{Element, WorkloadSpec};
 use core::net::IpAddr;
-use platform_spec::{DeviceId, Epoch, NodeName, PoolName, RunId, TenantName, UserName};
+use platform_spec::{
+    DeviceId, Element, Epoch, Idleness, Justification, MemberPhase, NodeName, PoolName, RunId,
+    TenantName, UserName, WorkloadSpec,
+};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -260,20 +261,6 @@ pub struct DeviceGrant {
     /// Prices that came into effect while it was held, in order of time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later_prices: Vec<PriceFrom>,
-}
-
-/// Where a member is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum MemberPhase {
-    /// Granted, not yet heard of.
-    Assigned,
-    /// The node fetches and installs.
-    Preparing,
-    /// The workload runs.
-    Running,
-    /// Over, and released.
-    Ended,
 }
 
 /// How a member ended.

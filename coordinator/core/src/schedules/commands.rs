@@ -6,12 +6,10 @@
 use super::types::{DataCheck, Due, Schedule, ScheduleKey, SchedulePause};
 use crate::audit::{Record, of_spec};
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::policy::Role;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, RefusalKind, ensure};
 use platform_spec::{
-    INTEGRITY_LEVEL, LEADER, Missed, ModelName, Overlap, PEOPLE_LEVEL, PIPELINES_LEVEL, RunId,
-    TenantName, Triggers, UserName, check_function_name, user_actor,
+    INTEGRITY_LEVEL, LEADER, Missed, ModelName, Overlap, PEOPLE_LEVEL, PIPELINES_LEVEL, Role,
+    RunId, TenantName, Triggers, UserName, WorkloadSpec, check_function_name, user_actor,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

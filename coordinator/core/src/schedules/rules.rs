@@ -7,8 +7,7 @@ use super::types::{Due, MOST_DUE, Schedule, ScheduleKey};
 use crate::runs::{RunOutcome, RunPhase};
 use crate::state::State;
 use coordinator_admission::Refusal;
-use coordinator_admission::policy::Role;
-use platform_spec::{LEADER, ModelName, Overlap, PEOPLE_LEVEL, RunId, TenantName, UserName};
+use platform_spec::{LEADER, ModelName, Overlap, PEOPLE_LEVEL, Role, RunId, TenantName, UserName};
 use std::collections::BTreeMap;
 
 impl Schedule {

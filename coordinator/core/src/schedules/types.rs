@@ -1,8 +1,7 @@
 //! Schedules: runs that start by themselves.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{Overlap, RunId, ScheduleName, TenantName, Triggers, UserName};
+use platform_spec::{Overlap, RunId, ScheduleName, TenantName, Triggers, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

@@ -1,10 +1,9 @@
 //! Secrets of tenants: set, removed, asked for by runs, and given to the members that run them.
 
 use super::types::{LONGEST_SECRET_BYTES, SECRET_NAME_GRAMMAR, Secret, is_secret_name};
-use crate::runs::MemberPhase;
 use crate::state::{Event, Outcome, State};
 use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{Epoch, MemberKey, NodeName, TenantName};
+use platform_spec::{Epoch, MemberKey, MemberPhase, NodeName, TenantName};
 
 /// Of one tenant: far more than people keep in their heads.
 const MOST_SECRETS: usize = 256;

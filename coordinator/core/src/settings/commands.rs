@@ -2,9 +2,9 @@
 
 use crate::audit::{Record, changes};
 use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::policy::{HealthPolicy, Policy, PoolOrder};
 use platform_spec::{
-    DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL, PoolName,
+    DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, HealthPolicy, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL, Policy,
+    PoolName, PoolOrder,
 };
 use serde::{Deserialize, Serialize};
 

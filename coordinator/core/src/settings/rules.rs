@@ -4,10 +4,9 @@ use super::commands::SetPool;
 use crate::costs::validation;
 use crate::idle::check_idle_policy;
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::{Policy, Pool, ScheduledPrice};
 use coordinator_admission::runs::{self, priorities, unknown_pool};
 use coordinator_admission::{Refusal, RefusalKind, ensure, releases};
-use platform_spec::is_name;
+use platform_spec::{Policy, Pool, ScheduledPrice, is_name};
 use std::collections::BTreeMap;
 
 const LONGEST_DESCRIPTION: usize = 500;

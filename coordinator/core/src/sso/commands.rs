@@ -1,9 +1,9 @@
 //! Commands for single sign-on: settings, logins, renewals and the end of a person's access.
 
-use super::types::{Profile, SignOnSettings};
+use super::types::Profile;
 use crate::audit::{Record, changes};
 use crate::state::{Applied, Event, Outcome, State};
-use platform_spec::{PEOPLE_LEVEL, UserName};
+use platform_spec::{PEOPLE_LEVEL, SignOnSettings, UserName};
 use serde::{Deserialize, Serialize};
 
 /// Set the provider and the mapping of groups, or turn sign-on off.

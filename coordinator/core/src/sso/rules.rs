@@ -4,12 +4,11 @@
 //! So every token with that name belongs to the account, and ends with its access.
 
 use super::commands::{LinkAccount, RenewAccount, SetSignOn, SignOn};
-use super::types::{Account, Profile, SignOnSettings};
+use super::types::{Account, Profile};
 use crate::access::Token;
 use crate::state::{Event, Outcome, State};
-use coordinator_admission::policy::Role;
 use coordinator_admission::{Refusal, RefusalKind, ensure};
-use platform_spec::{TenantName, UserName, without_tenant};
+use platform_spec::{Role, SignOnSettings, TenantName, UserName, without_tenant};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_US: u64 = 24 * 3_600 * 1_000_000;

@@ -1,53 +1,8 @@
 //! Sign-on through an OpenID Connect provider: its settings, and the accounts of the people who have used it.
 
-use coordinator_admission::policy::Role;
-use platform_spec::{TenantName, UserName};
+use platform_spec::{Role, SignOnSettings, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The provider, and what its groups mean on the platform.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct SignOnSettings {
-    /// The provider's issuer URL.
-    pub issuer: String,
-    /// The platform's client id at the provider.
-    pub client_id: String,
-    /// Where browsers reach the platform, without a trailing slash.
-    pub public_url: String,
-    /// Scopes to request besides `openid`.
-    pub scopes: Vec<String>,
-    /// The `prompt` parameter of logins in a browser. Empty: none.
-    pub prompt: String,
-    /// The claim from which a new account gets its user name.
-    pub user_claim: String,
-    /// The claim that lists a person's groups.
-    pub groups_claim: String,
-    /// How long a token is valid after the provider has last confirmed its owner.
-    pub token_life_ms: u64,
-    /// The mapping of groups to tenants and roles.
-    pub groups: Vec<GroupRule>,
-}
-
-impl SignOnSettings {
-    /// The rule for a person in these groups: the one with the highest role, and the first among equals.
-    pub fn rule_for(&self, groups: &BTreeSet<String>) -> Option<&GroupRule> {
-        // `max_by_key` returns the last among equals.
-        let matching = self.groups.iter().rev();
-        let matching = matching.filter(|rule| groups.contains(&rule.group));
-        matching.max_by_key(|rule| rule.role)
-    }
-}
-
-/// The tenant and role of the members of one group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupRule {
-    /// The group, exactly as the provider names it.
-    pub group: String,
-    /// Tenant of its members.
-    pub tenant: TenantName,
-    /// Role of its members.
-    pub role: Role,
-}
 
 /// What the provider says about a person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

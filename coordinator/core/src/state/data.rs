@@ -20,11 +20,10 @@ use crate::schedules::Schedules;
 use crate::secrets::Secrets;
 use crate::sso::Directory;
 use crate::support::Support;
-use coordinator_admission::policy::{Policy, Pool};
 use coordinator_admission::quotas::{Tenant, TenantTree};
 use coordinator_admission::{Refusal, RefusalKind, Surroundings};
 use platform_spec::{
-    ArrayId, Epoch, ModelName, NodeName, OutboxRecord, PoolName, RunId, TenantName,
+    ArrayId, Epoch, ModelName, NodeName, OutboxRecord, Policy, Pool, PoolName, RunId, TenantName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

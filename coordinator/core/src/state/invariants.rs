@@ -1,8 +1,8 @@
 //! What must always hold, as functions. Tests and simulations check them after every event.
 
 use super::data::State;
-use crate::runs::{MemberPhase, RunPhase};
-use platform_spec::WHOLE_DEVICE_MILLI;
+use crate::runs::RunPhase;
+use platform_spec::{MemberPhase, WHOLE_DEVICE_MILLI};
 
 /// An invariant that does not hold: its number in the design, and what was seen.
 #[derive(Debug, Clone, PartialEq, Eq)]

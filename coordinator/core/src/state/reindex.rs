@@ -5,8 +5,7 @@ use super::derived::note_stoppable;
 use crate::queues::Queues;
 use crate::quotas::ModelUse;
 use crate::runs::{DeviceGrant, RunPhase};
-use coordinator_admission::workload::Submission;
-use platform_spec::{PoolName, RunId, TenantName};
+use platform_spec::{PoolName, RunId, Submission, TenantName};
 
 impl State {
     /// Makes everything derived anew, as after reading a snapshot.

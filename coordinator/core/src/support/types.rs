@@ -1,6 +1,6 @@
 //! Buddies and the support calendar.
 
-use platform_spec::{CalendarEntry, UserName};
+use platform_spec::{Buddy, CalendarEntry, UserName};
 use serde::{Deserialize, Serialize};
 
 /// Buddies and the calendar. The lists are short and rarely change, so they are searched.
@@ -19,17 +19,6 @@ pub struct Support {
     pub counting_since_us: u64,
     pub(super) last_entry: u64,
     pub(super) last_request: u64,
-}
-
-/// A user and the colleague who helps them.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Buddy {
-    /// The user.
-    pub user: UserName,
-    /// The colleague.
-    pub buddy: UserName,
-    /// When they were paired.
-    pub since_us: u64,
 }
 
 impl Support {

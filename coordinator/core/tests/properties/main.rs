@@ -3,20 +3,22 @@
 
 mod steps;
 
-use coordinator_admission::policy::{Fault, Policy, RetryPolicy, ScheduledPrice};
-use coordinator_admission::workload::{Condition, Dependency, Submission};
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
-use coordinator_core::commands::{Command, Entry, ParentChange, QuotaChange};
+use coordinator_core::commands::{self, Command, Entry, ParentChange, QuotaChange};
+use coordinator_core::costs;
 use coordinator_core::nodes::DeviceGrants;
-use coordinator_core::runs::{DeviceGrant, EndKind, MemberPhase};
+use coordinator_core::runs::{DeviceGrant, EndKind};
 use coordinator_core::state::{Event, State};
-use coordinator_core::{commands, costs};
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, Planner, plan};
-use platform_spec::{DAY_US, Epoch, LedgerRow, OutboxBody, RunId};
+use platform_spec::{
+    Condition, DAY_US, Dependency, Epoch, Fault, LedgerRow, MemberPhase, OutboxBody, Policy,
+    RetryPolicy, RunId, ScheduledPrice, Submission,
+};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-use steps::{Step, *};
+use steps::Step;
+use steps::*;
 
 const NODES: [(&str, &str, &str); 4] = [
     ("node-1", "default", "2xA100-80G"),

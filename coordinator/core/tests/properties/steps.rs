@@ -1,9 +1,9 @@
 //! The steps of which random histories are made, and how they are drawn.
 
 use crate::TENANTS;
-use coordinator_admission::workload::{OnDisconnect, WorkloadSpec};
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
+use platform_spec::{MemberPhase, OnDisconnect, WorkloadSpec};
 use proptest::prelude::*;
 
 /// One step of a history. Numbers choose among what is there when the step is taken.

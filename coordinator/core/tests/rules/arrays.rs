@@ -1,15 +1,15 @@
 //! Arrays: many runs of one specification, so many at once.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::{ArrayRequest, Parameter, WorkloadSpec};
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
 use coordinator_scheduler::plan;
-use platform_spec::{ArrayId, LedgerRow, RunId, TenantName, UserName};
+use platform_spec::{
+    ArrayId, ArrayRequest, LedgerRow, Parameter, RunId, TenantName, UserName, WorkloadSpec,
+};
 use std::collections::BTreeMap;
 
 fn elements(world: &World, array: ArrayId) -> Vec<RunId> {

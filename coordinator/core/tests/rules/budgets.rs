@@ -1,16 +1,13 @@
 //! Budgets: what is counted, when they warn, whom they stop, and what a new period changes.
 
-use coordinator_admission::policy::ScheduledPrice;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
-use platform_spec::{Date, HOUR_US, RunId, TenantName};
+use platform_spec::{Date, HOUR_US, RunId, ScheduledPrice, TenantName, WorkloadSpec};
 
 /// An hour of an A100-80G costs 2.50: so many hours of one, each month, for the default tenant.
 fn hours(count: u64) -> Budget {

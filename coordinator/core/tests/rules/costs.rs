@@ -1,14 +1,15 @@
 //! The time zone of budgets, discounts, and what the state records for finance.
 
-use coordinator_admission::policy::{Policy, ScheduledPrice};
-use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::discount_percent;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope, charge_micro};
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::costs::FinanceHistory;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use platform_spec::{DAY_US, HOUR_US, LedgerRow, PEOPLE_LEVEL, TenantName, Zone};
+use platform_spec::{
+    DAY_US, HOUR_US, LedgerRow, PEOPLE_LEVEL, Policy, ScheduledPrice, TenantName, WorkloadSpec,
+    Zone,
+};
 
 fn adopt(world: &mut World, level: u32) {
     world.accept(Command::AdoptRules(commands::AdoptRules { level }));
@@ -107,7 +108,8 @@ fn a_priority_class_has_its_discount() {
             priority_class: Some(class.to_owned()),
             ..spec()
         };
-        policy.discount_percent(
+        discount_percent(
+            &policy,
             World::new().state.tenants(),
             &TenantName::default_tenant(),
             &spec,

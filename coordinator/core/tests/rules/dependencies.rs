@@ -1,14 +1,13 @@
 //! Runs that follow others.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::{Submission, WorkloadSpec};
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
 use coordinator_scheduler::plan;
-use platform_spec::RunId;
+use platform_spec::{RunId, Submission, WorkloadSpec};
 
 fn after(dependencies: &[&str], spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec {

@@ -1,13 +1,12 @@
 //! Faults of devices and nodes: who stops for them, who is placed elsewhere, and what ends them.
 
-use coordinator_admission::policy::{Fault, FaultResponse};
 use coordinator_admission::{NodeDescription, RefusalKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::RunId;
+use platform_spec::{Fault, FaultResponse, RunId};
 
 fn world() -> World {
     World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "A100-80G")])

@@ -1,13 +1,11 @@
 //! Warnings, justifications and stops of runs whose devices idle, as the log tells of them.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::policy::IdlePolicy;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, DeviceUse, IdleStretch};
-use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, StopReason};
+use coordinator_core::commands::{self, Command, DeviceUse, IdleStretch};
+use coordinator_core::runs::{EndKind, RunOutcome, StopReason};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
-use platform_spec::RunId;
+use platform_spec::{IdlePolicy, MemberPhase, RunId};
 
 const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;

@@ -2,7 +2,6 @@
 
 use super::pipelines::{FAILURE, SUCCESS, ask, finish, pipeline_spec, step};
 use crate::deployments::rollout::{deploy, model, request, start_replicas, validate};
-use coordinator_admission::policy::{Fault, Role};
 use coordinator_admission::releases::DeployRequest;
 use coordinator_core::access::Token;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
@@ -15,7 +14,7 @@ use coordinator_core::notifications::{
     Audience, ChannelKey, ChannelOwner, ChannelTarget, Notice, Topic,
 };
 use coordinator_fixtures::*;
-use platform_spec::{DAY_US, HOUR_US, RunId, TenantName, UserName};
+use platform_spec::{DAY_US, Fault, HOUR_US, Role, RunId, TenantName, UserName};
 
 fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()

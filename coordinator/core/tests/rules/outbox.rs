@@ -1,14 +1,15 @@
 //! Time, idempotency, the ledger, the audit chain and the outbox.
 
-use coordinator_admission::policy::ScheduledPrice;
-use coordinator_admission::workload::{OnDisconnect, WorkloadSpec};
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope, CHARGE_PER_MICRO};
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::costs::run_ledger_rows;
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_core::state::{Event, IDEMPOTENCY_WINDOW_US, State};
 use coordinator_fixtures::*;
-use platform_spec::{AuditEntry, DAY_US, FEATURE_LEVEL, HOUR_US, OutboxBody, RunId, TenantName};
+use platform_spec::{
+    AuditEntry, DAY_US, FEATURE_LEVEL, HOUR_US, MemberPhase, OnDisconnect, OutboxBody, RunId,
+    ScheduledPrice, TenantName, WorkloadSpec,
+};
 
 const YEAR_US: u64 = 365 * DAY_US;
 

@@ -3,10 +3,10 @@
 use coordinator_core::commands::{
     AddNote, AdoptRules, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
 };
-use coordinator_core::people::{AdoptionNote, NoteKind, PersonDetails, Stay};
+use coordinator_core::people::{AdoptionNote, PersonDetails, Stay};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{FEATURE_LEVEL, UserName};
+use platform_spec::{FEATURE_LEVEL, NoteKind, UserName};
 
 fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()

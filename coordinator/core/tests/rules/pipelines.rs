@@ -1,12 +1,11 @@
 //! Pipelines: which run answers a request for a step, and what ends with a pipeline.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{Command, DecideModel, SubmitStep};
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
-use platform_spec::{ModelName, RunId};
+use platform_spec::{ModelName, RunId, WorkloadSpec};
 
 pub const SUCCESS: EndKind = EndKind::Exited { code: 0 };
 pub const FAILURE: EndKind = EndKind::Exited { code: 1 };

@@ -2,7 +2,6 @@
 
 use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec};
 use crate::deployments::rollout::{deploy, model, request};
-use coordinator_admission::policy::Role;
 use coordinator_core::access::Token;
 use coordinator_core::commands::{
     self, ChangeSchedule, CheckData, Command, CreateToken, Entry, NoteAccuracy, NoteDrift,
@@ -13,8 +12,8 @@ use coordinator_core::runs::EndKind;
 use coordinator_core::schedules::{Schedule, ScheduleKey};
 use coordinator_fixtures::*;
 use platform_spec::{
-    CronTrigger, DataTrigger, LEADER, Missed, Overlap, RunId, ScheduleName, TenantName, Triggers,
-    UserName,
+    CronTrigger, DataTrigger, LEADER, Missed, Overlap, Role, RunId, ScheduleName, TenantName,
+    Triggers, UserName,
 };
 
 const SECOND: u64 = 1_000_000;

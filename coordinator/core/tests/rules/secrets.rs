@@ -1,12 +1,11 @@
 //! Secrets and exceptions of tenants: who has them, who may ask for them, what the audit keeps.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::EndKind;
 use coordinator_core::secrets::MOST_SECRETS_OF_A_RUN;
 use coordinator_fixtures::*;
-use platform_spec::{Epoch, Exception, MemberKey, OutboxBody, RunId, SECRETS_LEVEL};
+use platform_spec::{Epoch, Exception, MemberKey, OutboxBody, RunId, SECRETS_LEVEL, WorkloadSpec};
 
 fn set(tenant: &str, name: &str, sealed: &[u8]) -> Command {
     Command::SetSecret(commands::SetSecret {

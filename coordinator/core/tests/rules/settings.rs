@@ -1,13 +1,10 @@
 //! What platform engineers set: pools, tenants, quotas, the policy, tokens.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::policy::{Policy, Role};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::access::Token;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_fixtures::*;
-use platform_spec::{TenantName, UserName};
+use platform_spec::{Policy, Role, TenantName, UserName, WorkloadSpec};
 
 #[test]
 fn a_policy_changes_only_from_the_version_in_force() {

@@ -1,15 +1,14 @@
 //! Sign-on: who gets which name, tenant and role, and what ends with a person's access.
 
-use coordinator_admission::policy::Role;
 use coordinator_core::access::{Grantor, Token};
 use coordinator_core::commands::{
     AcceptInvitation, AdoptRules, Command, CreateToken, EndAccess, LinkAccount, NoteTokenUses,
     RenewAccount, RenewToken, RevokeToken, SetSignOn, SignOn,
 };
 use coordinator_core::notifications::{ChannelOwner, Topic};
-use coordinator_core::sso::{GroupRule, Profile, SignOnSettings};
+use coordinator_core::sso::Profile;
 use coordinator_fixtures::*;
-use platform_spec::{INTEGRITY_LEVEL, UserName};
+use platform_spec::{GroupRule, INTEGRITY_LEVEL, Role, SignOnSettings, UserName};
 
 const ISSUER: &str = "https://id.example";
 const HOUR_US: u64 = 3_600 * 1_000_000;

@@ -10,12 +10,11 @@ use crate::placement::{Gang, Inventory};
 use crate::plan::keep_earliest;
 use coordinator_admission::quotas::{self, Standing, tenant_and_above};
 use coordinator_admission::runs::gpu_memory_sums;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use coordinator_core::placement::{MemberPlacement, Preemption};
 use coordinator_core::runs::{Run, StopReason};
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName, TenantName};
+use platform_spec::{MemberDemand, NodeName, PoolName, TenantName};
 use std::cmp::Reverse;
 
 /// Thousandths of devices that move for one run at most: more would lose more work than the start gains.

@@ -3,11 +3,10 @@
 
 use super::fair_share::PlannedUse;
 use coordinator_admission::quotas::Meter;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::quotas::ways_among;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{MemberDemand, PoolName, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The models of a pool, and what tenants hold of those with lines.

@@ -5,10 +5,9 @@
 //! and that stands if they all find seats too.
 
 use crate::placement::{Gang, Inventory};
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::placement::MemberPlacement;
 use coordinator_core::runs::Run;
-use platform_spec::RunId;
+use platform_spec::{MemberDemand, RunId};
 
 /// What a run will have once others have left.
 pub struct Awaited {

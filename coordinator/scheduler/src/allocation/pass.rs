@@ -17,12 +17,11 @@ use crate::placement::{Gang, Inventory};
 use crate::plan::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
 use coordinator_admission::quotas::{self, Meter, Standing, Tenants};
 use coordinator_admission::runs::gpu_memory_sums;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::placement::{MemberPlacement, Placement, Preemption};
 use coordinator_core::queues::{Lines, QueuePlace};
 use coordinator_core::runs::{Member, Run};
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName, RunId, TenantName};
+use platform_spec::{MemberDemand, NodeName, PoolName, RunId, TenantName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 

@@ -13,10 +13,9 @@
 use super::holders::{Holder, Moment};
 use super::offers::{changes_us, offer};
 use crate::fit::fits_empty;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName};
+use platform_spec::{MemberDemand, NodeName, PoolName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Demands for which the nodes stay in order, those asked for last. Each takes about 150 bytes of

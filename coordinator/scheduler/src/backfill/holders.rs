@@ -1,12 +1,10 @@
 //! Who holds what of a node, and when each will have left at the latest.
 
-use coordinator_admission::Grant;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use coordinator_core::placement::MemberPlacement;
 use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
-use platform_spec::MemberKey;
+use platform_spec::{Grant, MemberDemand, MemberKey};
 
 /// What a run takes beyond its time limit: to be fetched and installed before it begins, and to save
 /// what it has after it is told to stop (the agents' grace is 30 s).

@@ -2,9 +2,8 @@
 
 use super::holders::{Holder, Moment, UNKNOWN_US};
 use coordinator_admission::runs::fits;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
-use platform_spec::WHOLE_DEVICE_MILLI;
+use platform_spec::{MemberDemand, WHOLE_DEVICE_MILLI};
 
 /// What a node offers a member.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,11 +9,10 @@ use super::offers::offer;
 use super::reservations::{GRACE_US, Keeper, Reservation};
 use crate::candidates::nodes_to_ask;
 use crate::fit::fits_empty;
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use coordinator_core::placement::{MemberPlacement, Placement};
 use coordinator_core::runs::Run;
-use platform_spec::{MemberKey, NodeName, TenantName};
+use platform_spec::{MemberDemand, MemberKey, NodeName, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// When a member fits, what waits for it, and where.

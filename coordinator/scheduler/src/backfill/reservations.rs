@@ -3,11 +3,10 @@
 use super::availability::{Candidate, Tenures};
 use super::holders::{BEYOND_LIMIT_US, Holder, UNKNOWN_US};
 use super::offers::{Offer, offer};
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::placement::{MemberPlacement, Placement};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{NodeName, RunId};
+use platform_spec::{MemberDemand, NodeName, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reservations in one pool at most: each keeps devices from all behind it in the order.

@@ -1,10 +1,10 @@
 //! Why a run is held: what it waits for that is no matter of devices.
 
 use super::waiting::{Tier, Waiting};
-use coordinator_admission::workload::{Condition, Dependency, Submission, WorkloadSpec};
 use coordinator_core::arrays::Array;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
+use platform_spec::{Condition, Dependency, Submission, WorkloadSpec};
 
 /// Named in the one sentence at most; the reasons name every one.
 const MOST_NAMED: usize = 3;

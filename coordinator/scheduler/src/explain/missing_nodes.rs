@@ -1,10 +1,9 @@
 //! Why a run waits for nodes that have yet to join: there is none at all, or none that could ever hold it.
 
 use super::waiting::{Tier, Waiting};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, runs};
 use coordinator_core::state::State;
-use platform_spec::TenantName;
+use platform_spec::{TenantName, WorkloadSpec};
 
 /// What a waiting run with this resolved spec lacks that no end of another run will bring. Looks at makes of nodes and
 /// not at each node, so that a list of runs can say it of every one.

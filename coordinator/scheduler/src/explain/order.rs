@@ -1,11 +1,10 @@
 //! Why a run stands where it does among its tenant's, in a pool that does not take them as they were
 //! submitted.
 
-use coordinator_admission::policy::PoolOrder;
 use coordinator_core::queues::{LAST_LEVEL, OVERDUE, level_of};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::decision_duration_ms;
+use platform_spec::{PoolOrder, decision_duration_ms};
 
 const US_PER_GPU_HOUR_MILLI: u128 = 1000 * 3_600 * 1_000_000;
 

@@ -6,11 +6,10 @@ use crate::fit::explain_now;
 use coordinator_admission::gpus;
 use coordinator_admission::quotas::{self, Meter, Standing};
 use coordinator_admission::runs::{Shortfall, least_memory_mib};
-use coordinator_admission::workload::{MemberDemand, WorkloadSpec};
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{MemberDemand, PoolName, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// Why this run waits.

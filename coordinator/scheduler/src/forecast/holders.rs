@@ -3,23 +3,11 @@
 use coordinator_admission::quotas::{self, Meter, Standing, tenant_and_above};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{RunId, TenantName};
+use platform_spec::TenantName;
+use platform_spec::estimates::Holder;
 
 /// Holders named at most: the first to end are those that matter.
 const MOST_HOLDERS: usize = 5;
-
-/// A run that holds some of what another waits for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
-    /// Run.
-    pub run: RunId,
-    /// Its tenant.
-    pub tenant: TenantName,
-    /// What it holds of it, in thousandths of devices.
-    pub held_milli: u64,
-    /// Until when.
-    pub until: Until,
-}
 
 /// Until when a run holds its devices. Ordered by who leaves first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +38,7 @@ enum Needs<'a> {
 }
 
 /// The first few holders of what a run needs, and how many more there are.
-pub fn of(state: &State, run: &Run) -> (Vec<Holder>, usize) {
+pub fn of(state: &State, run: &Run) -> (Vec<Holder>, u64) {
     let Some(pool) = run.spec.pool.as_ref().filter(|_| run.spec.gpu_milli() > 0) else {
         return (Vec::new(), 0);
     };
@@ -67,7 +55,7 @@ pub fn of(state: &State, run: &Run) -> (Vec<Holder>, usize) {
         Needs::UseOf(tenant, meter.model)
     });
     let demand = state.policy().demand(&run.spec);
-    let mut holders: Vec<Holder> = state
+    let mut holders: Vec<_> = state
         .active_runs()
         .filter(|holder| holder.last_pool() == Some(pool))
         .filter(|holder| match needs {
@@ -86,24 +74,29 @@ pub fn of(state: &State, run: &Run) -> (Vec<Holder>, usize) {
                 })
                 .map(|grant| u64::from(grant.share_milli))
                 .sum();
-            (held_milli > 0).then(|| Holder {
-                run: holder.id,
-                tenant: holder.tenant.clone(),
-                held_milli,
-                until: until(holder),
-            })
+            (held_milli > 0).then(|| (until(holder), held_milli, holder))
         })
         .collect();
-    holders.sort_by_key(|holder| {
-        (
-            holder.until,
-            std::cmp::Reverse(holder.held_milli),
-            holder.run,
-        )
+    holders.sort_by_key(|&(until, held_milli, holder)| {
+        (until, std::cmp::Reverse(held_milli), holder.id)
     });
     let more = holders.len().saturating_sub(MOST_HOLDERS);
-    holders.truncate(MOST_HOLDERS);
-    (holders, more)
+    let first = holders.into_iter().take(MOST_HOLDERS);
+    let first = first.map(|(until, held_milli, holder)| Holder {
+        run: holder.id.to_string(),
+        tenant: holder.tenant.to_string(),
+        held_milli,
+        stopping: until == Until::Stopping,
+        until_us: match until {
+            Until::Latest { at_us } => Some(at_us),
+            _ => None,
+        },
+        limit_us: match until {
+            Until::AfterStart { limit_us } => Some(limit_us),
+            _ => None,
+        },
+    });
+    (first.collect(), more as u64)
 }
 
 /// Until when a live run holds what it holds.

@@ -7,9 +7,7 @@ mod start_time;
 mod suggestions;
 mod summary;
 
-pub use holders::{Holder, Until};
-pub use position::Position;
+pub use holders::Until;
 pub use preview::{Start, preempted_by, start_of};
-pub use start_time::{Durations, Estimate, estimate};
-pub use suggestions::Change;
-pub use summary::{GivesWay, Outlook, outlook};
+pub use start_time::{Durations, estimate};
+pub use summary::outlook;

@@ -6,22 +6,8 @@ use coordinator_admission::quotas::{self, Meter, Standing, Tenant, tenant_and_ab
 use coordinator_core::queues::{Lines, QueuePlace};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use platform_spec::estimates::Position;
 use platform_spec::{PoolName, TenantName};
-
-/// A place in the order: the tenant's turn in the pool, and the run's place within its tenant.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Position {
-    /// Runs of its tenant that are looked at before it.
-    pub ahead: u64,
-    /// Runs of its tenant that wait in the pool, itself among them.
-    pub waiting: u64,
-    /// Its tenant's turn among the tenants that wait in the pool, from 1.
-    pub turn: u64,
-    /// Tenants that wait in the pool.
-    pub turns: u64,
-    /// Why the tenant right before it in the turns goes first; absent where it is the first itself.
-    pub why: Option<String>,
-}
 
 /// The position of a run that waits; `None` when it is in no queue.
 pub fn of(state: &State, run: &Run) -> Option<Position> {

@@ -9,6 +9,7 @@ use super::holders::{Until, until};
 use crate::dry_run::Trial;
 use coordinator_core::runs::{EndKind, Run, RunPhase};
 use coordinator_core::state::State;
+use platform_spec::estimates::Estimate;
 use platform_spec::{RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,22 +21,6 @@ const LEAST_SAMPLES: usize = 3;
 const MOST_PLANS: usize = 24;
 /// What a run that is told to stop is given to save what it has.
 const STOP_GRACE_US: u64 = 30_000_000;
-
-/// An interval for a start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Estimate {
-    /// When others end early.
-    pub earliest_us: u64,
-    /// When they end late.
-    pub latest_us: u64,
-}
-
-impl Estimate {
-    /// Whether a start at this time is as estimated.
-    pub fn holds(&self, start_us: u64) -> bool {
-        (self.earliest_us..=self.latest_us).contains(&start_us)
-    }
-}
 
 /// How long ended runs held their devices, by who submitted them and for what.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

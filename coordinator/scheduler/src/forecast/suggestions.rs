@@ -8,12 +8,11 @@ use crate::backfill::Reservation;
 use crate::dry_run::Trial;
 use crate::explain::{Tier, explain_spec};
 use crate::plan::Plan;
-use coordinator_admission::policy::Role;
-use coordinator_admission::workload::{MemberDemand, WorkloadSpec};
 use coordinator_admission::{gpus, runs};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{PoolName, RunId};
+use platform_spec::estimates::Change;
+use platform_spec::{MemberDemand, PoolName, Role, RunId, WorkloadSpec};
 use std::collections::BTreeSet;
 
 /// Changes told at most.
@@ -26,17 +25,6 @@ const MOST_ALTERNATIVES: usize = 8;
 const PARTS_MILLI: [u32; 8] = [900, 800, 750, 600, 500, 400, 250, 100];
 const MIB_IN_GIB: u64 = 1024;
 const HIGHEST_PRIORITY: i32 = 100;
-
-/// A change that starts a run.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
-    /// As typed: `--gpus 3`.
-    pub flags: String,
-    /// What it means.
-    pub words: String,
-    /// Who would be stopped for it; empty: there is room.
-    pub gives_way: Vec<RunId>,
-}
 
 /// A change that has not been tried.
 struct Candidate {
@@ -471,10 +459,10 @@ fn most_that(most: u64, allowed: impl Fn(u64) -> bool) -> Option<u64> {
 }
 
 /// The runs that a plan stops for this one.
-pub(super) fn victims(plan: &Plan, claimant: RunId) -> Vec<RunId> {
+pub(super) fn victims(plan: &Plan, claimant: RunId) -> Vec<String> {
     plan.preemptions
         .iter()
         .filter(|preemption| preemption.claimant == claimant)
-        .map(|preemption| preemption.run)
+        .map(|preemption| preemption.run.to_string())
         .collect()
 }

@@ -4,48 +4,20 @@
 //! Takes a copy of the state and real plans on it, so that it never says what the planner would not
 //! do. Everything is bounded: a reader wants a few lines, and wants them soon.
 
-use super::holders::{self, Holder};
-use super::position::{self, Position};
 use super::preview::MAX_PLANS_BEFORE;
-use super::start_time::{Durations, Estimate, estimate};
-use super::suggestions::{self, Change, victims};
+use super::start_time::{Durations, estimate};
+use super::suggestions::{self, victims};
+use super::{holders, position};
 use crate::dry_run::Trial;
 use crate::explain::Waiting;
 use crate::plan::Plan;
 use coordinator_core::runs::RunPhase;
 use coordinator_core::state::State;
 use platform_spec::RunId;
+use platform_spec::estimates::{GivesWay, Outlook};
 
 /// Times at which a plan says to look again that are followed to find who gives way.
 const MOST_LOOKS_AGAIN: usize = 3;
-
-/// What a waiting run has before it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Outlook {
-    /// Its place in the order; absent when it is in no queue.
-    pub position: Option<Position>,
-    /// Who holds what it needs, first to end first, at most a few.
-    pub holders: Vec<Holder>,
-    /// Holders that are not named.
-    pub more_holders: usize,
-    /// Who is to give way to it as things stand, and when.
-    pub gives_way: Option<GivesWay>,
-    /// When it starts, as far as that is known.
-    pub start: Option<Estimate>,
-    /// The next plans place it as it is.
-    pub starts_now: bool,
-    /// What would start it now, smallest first; empty when it starts as it is.
-    pub changes: Vec<Change>,
-}
-
-/// Runs that would be stopped for another.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GivesWay {
-    /// Those who would be stopped.
-    pub runs: Vec<RunId>,
-    /// When they may be.
-    pub at_us: u64,
-}
 
 /// The outlook of a waiting run. Takes a copy of the state, best a [`State::live_copy`], for it takes
 /// many plans to find out; `None` when the run does not wait, or waits for the first node. `durations` are of the whole
@@ -96,7 +68,7 @@ pub fn outlook(state: State, durations: &Durations, id: RunId, now_us: u64) -> O
 fn giving_way(trial: &mut Trial, mut plan: Plan, id: RunId) -> Option<GivesWay> {
     let mut at_us = trial.now_us();
     for _ in 0..MOST_LOOKS_AGAIN {
-        let runs: Vec<RunId> = victims(&plan, id);
+        let runs = victims(&plan, id);
         if !runs.is_empty() {
             return Some(GivesWay { runs, at_us });
         }

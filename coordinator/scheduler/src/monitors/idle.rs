@@ -10,11 +10,10 @@
 //! idle. Drivers tell of a device and not of a run, so one that is shared is idle when all its holders
 //! leave it so.
 
-use coordinator_admission::policy::IdlePolicy;
 use coordinator_core::commands::{DeviceUse, IdleStretch};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{DeviceId, RunId};
+use platform_spec::{DeviceId, IdlePolicy, RunId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A device unread for so long is not known to idle. Agents read theirs every ten seconds; a few may go

@@ -4,8 +4,8 @@
 //! Often only rank 0 logs, so a run is quiet only if all its nodes are. A node that does not report is never taken as quiet.
 
 use coordinator_core::commands::NoteStall;
-use coordinator_core::runs::{MemberPhase, Run};
-use platform_spec::MemberKey;
+use coordinator_core::runs::Run;
+use platform_spec::{MemberKey, MemberPhase};
 
 /// A run is stalled after this multiple of its longest pause.
 const PACE_FACTOR: u64 = 10;

@@ -1,6 +1,6 @@
 //! What one member asks of one node, as placement sees it.
 
-use coordinator_admission::workload::{MemberDemand, is_of_model};
+use platform_spec::{MemberDemand, is_of_model};
 
 /// What one member asks of one node. Equal shapes are placed by one ranking and counted as one in a
 /// [`super::Mix`].

@@ -3,12 +3,11 @@
 use super::amounts::Amounts;
 use super::occupancy::Occupancy;
 use coordinator_admission::quotas::{self, MostLent};
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use coordinator_core::placement::MemberPlacement;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{MemberKey, NodeName, PoolName, RunId, TenantName};
+use platform_spec::{MemberDemand, MemberKey, NodeName, PoolName, RunId, TenantName};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

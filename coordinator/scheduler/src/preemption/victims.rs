@@ -8,12 +8,11 @@ use crate::candidates::{clear, nodes_of, nodes_with_room_soon};
 use crate::fit::fits_without;
 use crate::plan::keep_earliest;
 use coordinator_admission::quotas::{self, Meter, Standing, tenant_and_above};
-use coordinator_admission::workload::MemberDemand;
 use coordinator_core::nodes::Node;
 use coordinator_core::queues::{LAST_LEVEL, Progression};
 use coordinator_core::runs::{Run, StopReason};
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName, RunId, TenantName, WHOLE_DEVICE_MILLI};
+use platform_spec::{MemberDemand, NodeName, PoolName, RunId, TenantName, WHOLE_DEVICE_MILLI};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 

@@ -1,13 +1,12 @@
 //! Devices kept for what is large, and who may use them meanwhile.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command};
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::backfill::{BEYOND_LIMIT_US, MOST_RESERVATIONS, Reservation};
 use coordinator_scheduler::explain::{Tier, explain};
 use coordinator_scheduler::plan;
-use platform_spec::RunId;
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 

@@ -1,13 +1,11 @@
 //! What reservations ask of the nodes is kept between plans: whatever happens meanwhile, and however much
 //! time passes, a kept planner keeps the same devices for the same runs as a new one.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
-use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Planner, plan};
-use platform_spec::RunId;
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 use proptest::prelude::*;
 
 const SECOND_US: u64 = 1_000_000;

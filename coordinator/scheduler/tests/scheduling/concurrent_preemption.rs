@@ -1,13 +1,11 @@
 //! What those who await others' end count for, while others claim beside them.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
 use coordinator_scheduler::plan;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 

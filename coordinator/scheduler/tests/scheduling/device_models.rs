@@ -1,15 +1,13 @@
 //! Quota of single device models, as plans see it: one node of four A100 and one of four T4.
 
 use coordinator_admission::quotas::Meter;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
 use coordinator_scheduler::forecast::{Durations, outlook};
 use coordinator_scheduler::plan;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 

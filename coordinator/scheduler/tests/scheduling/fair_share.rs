@@ -1,13 +1,12 @@
 //! Turns by what tenants held of late, beside what they hold now.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command, Entry, ParentChange};
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_core::state::State;
 use coordinator_fixtures::*;
 use coordinator_scheduler::plan;
-use platform_spec::{RunId, TenantName};
+use platform_spec::{MemberPhase, RunId, TenantName, WorkloadSpec};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

@@ -1,12 +1,9 @@
 //! Who gives way so that what is lent is shared, and who so that GPU time is: after all that is owed.
 
-use coordinator_admission::policy::PoolOrder;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::runs::{EndKind, StopReason};
 use coordinator_fixtures::*;
-use platform_spec::RunId;
+use platform_spec::{PoolOrder, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 /// Longer than one GPU runs in the first level of attained time.

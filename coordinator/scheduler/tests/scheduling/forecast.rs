@@ -1,15 +1,14 @@
 //! What a waiting run has before it: its position, who holds what it needs, and what would start it.
 
 use super::priority;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
-use coordinator_scheduler::forecast::{Change, Durations, Outlook, Until, outlook};
+use coordinator_scheduler::forecast::{Durations, outlook};
 use coordinator_scheduler::plan;
-use platform_spec::RunId;
+use platform_spec::runs::estimates::{Change, Outlook};
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 
 fn look(world: &World, run: RunId) -> Outlook {
     let durations = Durations::of(&world.state);
@@ -52,15 +51,15 @@ fn holders_are_named_with_their_latest_end_first_to_leave_first() {
     }
     let waits = world.submit(of_model("A100-80G", gpus(2)));
     let seen = look(&world, waits);
-    let told: Vec<(RunId, &str, u64, Until)> = seen
+    let told: Vec<(RunId, &str, u64, _)> = seen
         .holders
         .iter()
         .map(|holder| {
             (
-                holder.run,
+                holder.run.parse().unwrap(),
                 holder.tenant.as_str(),
                 holder.held_milli,
-                holder.until,
+                (holder.stopping, holder.until_us, holder.limit_us),
             )
         })
         .collect();
@@ -68,16 +67,9 @@ fn holders_are_named_with_their_latest_end_first_to_leave_first() {
     assert_eq!(
         told,
         [
-            (short, "vision", 1000, Until::Latest { at_us }),
-            (
-                long,
-                "nlp",
-                2000,
-                Until::AfterStart {
-                    limit_us: 7_200_000_000
-                }
-            ),
-            (forever, "nlp", 1000, Until::NoLimit),
+            (short, "vision", 1000, (false, Some(at_us), None)),
+            (long, "nlp", 2000, (false, None, Some(7_200_000_000))),
+            (forever, "nlp", 1000, (false, None, None)),
         ],
         "the holder of other models is not in its way"
     );
@@ -93,7 +85,11 @@ fn a_limit_is_held_by_those_below_it_and_by_nobody_else() {
     world.plan_and_place();
     let waits = world.submit_for("nlp", gpus(1));
     let seen = look(&world, waits);
-    let holders: Vec<RunId> = seen.holders.iter().map(|holder| holder.run).collect();
+    let holders: Vec<RunId> = seen
+        .holders
+        .iter()
+        .map(|holder| holder.run.parse().unwrap())
+        .collect();
     assert_eq!(holders, [own]);
     assert_eq!(
         flags(&seen),
@@ -256,7 +252,11 @@ fn a_run_that_may_not_borrow_is_told_that_it_could() {
     );
     let seen = look(&world, stays);
     assert_eq!(flags(&seen)[0], "leave out --no-preempt");
-    let holders: Vec<RunId> = seen.holders.iter().map(|holder| holder.run).collect();
+    let holders: Vec<RunId> = seen
+        .holders
+        .iter()
+        .map(|holder| holder.run.parse().unwrap())
+        .collect();
     assert_eq!(holders, [waits], "who uses its guarantee up");
 }
 
@@ -269,7 +269,7 @@ fn who_is_to_give_way_is_named_with_the_time_from_which_it_may_be_stopped() {
     let owner = world.submit_for("nlp", gpus(2));
     let placed_us = world.attempt(guest).placed_us;
     let gives_way = look(&world, owner).gives_way.expect("the guest does");
-    assert_eq!(gives_way.runs, [guest]);
+    assert_eq!(gives_way.runs, [guest.to_string()]);
     assert_eq!(
         gives_way.at_us,
         placed_us + 30_000_000,
@@ -285,12 +285,12 @@ fn a_higher_priority_that_starts_it_says_whom_it_stops() {
     world.plan_and_place();
     let waits = world.submit(gpus(1));
     let seen = look(&world, waits);
-    let told: Vec<(&str, &[RunId])> = seen
+    let told: Vec<(&str, &[String])> = seen
         .changes
         .iter()
         .map(|change: &Change| (change.flags.as_str(), change.gives_way.as_slice()))
         .collect();
-    assert_eq!(told, [("--priority 1", [holder].as_slice())]);
+    assert_eq!(told, [("--priority 1", [holder.to_string()].as_slice())]);
 }
 
 #[test]

@@ -1,14 +1,11 @@
 //! Which runs are told to idle: the window and its hysteresis, and every way in which a reading may fail to
 //! come, none of which is ever idleness.
 
-use coordinator_admission::policy::IdlePolicy;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
-use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_fixtures::*;
 use coordinator_scheduler::monitors::idle::{IdleWatch, Reading, UNREAD_AFTER_US};
-use platform_spec::RunId;
+use platform_spec::{IdlePolicy, MemberPhase, RunId, WorkloadSpec};
 
 const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;

@@ -18,15 +18,13 @@ mod time_sharing;
 mod topology;
 mod victim_selection;
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::placement::MemberPlacement;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
 use coordinator_scheduler::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan, Planner, plan};
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec { priority, ..spec }

@@ -1,12 +1,12 @@
 //! One user's endless runs: nobody else waits a moment longer for them, nor does a plan cost more.
 //! `tests/checker` has a million of them.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command, Entry};
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::Planner;
+use platform_spec::{MemberPhase, WorkloadSpec};
 
 const RUNS: u64 = 50_000;
 

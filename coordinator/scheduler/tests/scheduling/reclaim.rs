@@ -1,13 +1,11 @@
 //! Quota, borrowing and taking back, as plans see them.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, ParentChange};
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::commands::{self, Command, ParentChange};
+use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
 use coordinator_scheduler::plan;
-use platform_spec::RunId;
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 

@@ -1,12 +1,11 @@
 //! Stalled runs, and the waste that is accounted for an attempt.
 
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, DeviceUse, IdleStretch};
+use coordinator_core::commands::{self, Command, DeviceUse, IdleStretch};
 use coordinator_core::costs::Waste;
-use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, StopReason};
+use coordinator_core::runs::{EndKind, RunOutcome, StopReason};
 use coordinator_fixtures::*;
 use coordinator_scheduler::monitors::stalls::{Activity, check};
-use platform_spec::{CHECKPOINTS_LEVEL, RunId};
+use platform_spec::{CHECKPOINTS_LEVEL, MemberPhase, RunId};
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -1,10 +1,10 @@
 //! When a waiting run starts, as far as it is known.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use coordinator_scheduler::forecast::{Durations, Estimate, estimate};
-use platform_spec::RunId;
+use coordinator_scheduler::forecast::{Durations, estimate};
+use platform_spec::runs::estimates::Estimate;
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -1,15 +1,14 @@
 //! Pools that take those first that have had the least: levels decide between tenants that borrow, and small runs move.
 
-use coordinator_admission::policy::PoolOrder;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::Preemption;
-use coordinator_core::runs::{EndKind, MemberPhase, StopReason};
+use coordinator_core::runs::{EndKind, StopReason};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use coordinator_scheduler::plan;
-use platform_spec::{CHECKPOINTS_LEVEL, RunId, TIME_SHARING_LEVEL};
+use platform_spec::{
+    CHECKPOINTS_LEVEL, MemberPhase, PoolOrder, RunId, TIME_SHARING_LEVEL, WorkloadSpec,
+};
 
 const MINUTE_US: u64 = 60_000_000;
 /// Longer than one GPU runs in the first level, and shorter than it does in the first two.

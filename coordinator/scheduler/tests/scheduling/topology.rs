@@ -1,10 +1,9 @@
 //! Devices that are wired together, gangs in racks, and nodes that hold what a run brings.
 
 use coordinator_admission::DeviceWiring;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 /// A node of eight devices in two islands of four.
 fn join_wired(world: &mut World, name: &str) {

@@ -1,13 +1,11 @@
 //! Nobody is stopped who is not needed, and claims are counted together: cases that the checker of
 //! plans found in random histories.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::plan;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 

@@ -1,15 +1,14 @@
 //! Between the core's types and the agent protocol. Nothing else in the coordinator knows both.
 
-use coordinator_admission::policy::Fault;
-use coordinator_admission::workload::{OnDisconnect, Parameter, ServingPart};
 use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
 use coordinator_core::commands::MemberReport;
-use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase, Run, StopReason};
+use coordinator_core::runs::{EndKind, MemberEnd, Run, StopReason};
 use coordinator_core::state::State;
 use platform_proto::agent as proto;
 use platform_spec::runs::outputs;
 use platform_spec::{
-    CHECKPOINTS_LEVEL, DeviceId, Epoch, InvalidName, MemberKey, NodeName, PoolName, RunId,
+    CHECKPOINTS_LEVEL, DeviceId, Epoch, Fault, InvalidName, MemberKey, MemberPhase, NodeName,
+    OnDisconnect, Parameter, PoolName, RunId, ServingPart,
 };
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -5,11 +5,11 @@
 
 use super::convert::{assignment, key_to_proto};
 use super::sessions::Hub;
-use coordinator_core::runs::{MemberPhase, Run};
+use coordinator_core::runs::Run;
 use coordinator_core::state::{Event, State};
 use coordinator_driver::DriverHandle;
 use platform_proto::agent::Desired;
-use platform_spec::{MemberKey, NodeName, RunId};
+use platform_spec::{MemberKey, MemberPhase, NodeName, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::broadcast::error::RecvError;
 

@@ -4,11 +4,9 @@
 //! by the key that they share. It holds while that attempt lives and its user has access.
 
 use blake3::Hash;
-use coordinator_admission::policy::Role;
-use coordinator_core::runs::MemberPhase;
 use coordinator_core::state::State;
 use platform_proto::agent::Desired;
-use platform_spec::{Epoch, RunId, TenantName, UserName};
+use platform_spec::{Epoch, MemberPhase, Role, RunId, TenantName, UserName};
 
 /// Secret scanners can know it, as they know `plt_` of people's tokens.
 const PREFIX: &str = "plr_";

@@ -3,11 +3,11 @@
 use super::encryption::Seal;
 use super::secrets::NoRandomness;
 use coordinator_admission::Refusal;
-use coordinator_core::sso::{Profile, SignOnSettings};
+use coordinator_core::sso::Profile;
 use coordinator_core::state::State;
 use coordinator_sso::{Person, Provider, Registration};
 use platform_proto::http::SIGN_ON_CALLBACK;
-use platform_spec::TenantName;
+use platform_spec::{SignOnSettings, TenantName};
 
 /// What a sealed value is. It opens only as the same thing, and only for the same issuer and client id, so that a change
 /// of the settings cannot send a secret to another provider.

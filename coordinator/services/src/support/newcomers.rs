@@ -1,9 +1,8 @@
 //! Who is new on the platform, and which volunteer becomes their buddy.
 
-use coordinator_admission::policy::Role;
 use coordinator_core::state::State;
 use coordinator_core::support::Support;
-use platform_spec::{TenantName, UserName};
+use platform_spec::{Role, TenantName, UserName};
 use std::collections::BTreeMap;
 
 /// How long somebody counts as new.
@@ -105,7 +104,7 @@ pub fn choose<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_core::support::Buddy;
+    use platform_spec::Buddy;
 
     const NOW_US: u64 = 10 * NEW_US;
 

@@ -1,8 +1,8 @@
 //! How good estimated starts were: each scored against the start that came, by how far ahead it looked.
 
 use coordinator_core::state::State;
-use coordinator_scheduler::forecast::Estimate;
 use platform_spec::RunId;
+use platform_spec::runs::estimates::Estimate;
 use serde::Serialize;
 
 const MINUTE_US: u64 = 60_000_000;

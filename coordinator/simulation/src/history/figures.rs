@@ -1,8 +1,8 @@
 //! What a tenant's runs waited, held and cost: as it happened, and as it would have been.
 
 use super::{History, Replayed};
-use coordinator_core::dry_run::{Charge, PastRun, Spell};
-use platform_spec::TenantName;
+use coordinator_core::dry_run::{Charge, PastRun};
+use platform_spec::{Spell, TenantName};
 use serde::Serialize;
 use std::collections::BTreeMap;
 

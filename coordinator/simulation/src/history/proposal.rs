@@ -2,12 +2,10 @@
 //! commands that would set them, so that what the platform would refuse is refused here.
 
 use coordinator_admission::Refusal;
-use coordinator_admission::policy::PoolOrder;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, ParentChange, QuotaChange};
+use coordinator_core::commands::{self, Command, ParentChange, QuotaChange};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::Trial;
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{PoolName, PoolOrder, TenantName};
 
 /// What is proposed; what is not named stays as it is.
 #[derive(Debug, Clone, PartialEq, Default)]

@@ -3,18 +3,17 @@
 
 use super::History;
 use super::calibration::{Calibration, Scored};
-use coordinator_admission::workload::{
-    ArrayRequest, Dependency, IndexRange, Submission, WorkloadSpec,
-};
 use coordinator_core::arrays::Array;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::dry_run::{Charge, PastRun};
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::Trial;
 use coordinator_scheduler::forecast::{Durations, estimate};
-use platform_spec::{ArrayId, OutboxBody, RunId, TenantName};
+use platform_spec::{
+    ArrayId, ArrayRequest, Dependency, IndexRange, OutboxBody, RunId, Submission, TenantName,
+    WorkloadSpec,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a run that is told to stop holds on to its devices. It is not recorded; most programs end

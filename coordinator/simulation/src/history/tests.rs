@@ -1,16 +1,16 @@
 //! The replay over histories made by hand, and over those that the same scheduler made.
 
 use super::*;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
 use coordinator_core::arrays::Array;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, QuotaChange};
-use coordinator_core::dry_run::{Charge, PastRun, Spell};
+use coordinator_core::commands::{self, Command, QuotaChange};
+use coordinator_core::dry_run::{Charge, PastRun};
 use coordinator_core::runs::RunOutcome;
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::Trial;
-use platform_spec::{ArrayId, DeviceId, NodeName, PoolName, RunId, TenantName, UserName};
+use platform_spec::{
+    ArrayId, DeviceId, NodeName, PoolName, RunId, Spell, TenantName, UserName, WorkloadSpec,
+};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 

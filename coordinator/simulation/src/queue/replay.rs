@@ -13,16 +13,14 @@
 use super::fairness::{Fairness, Tally};
 use super::outcome::{Outcome, Reason, Replayed, Segment};
 use super::{Cluster, Mode, Trace, TraceRun};
-use coordinator_admission::policy::{PoolOrder, TagMode};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription, Refusal};
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::{EndKind, RunPhase, StopReason};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::Trial;
 use platform_spec::{
-    DeviceId, FEATURE_LEVEL, InvalidName, LaunchOptions, NodeName, PoolName, RunId,
-    TIME_SHARING_LEVEL, TenantName, UserName,
+    DeviceId, FEATURE_LEVEL, InvalidName, LaunchOptions, NodeName, PoolName, PoolOrder, RunId,
+    TIME_SHARING_LEVEL, TagMode, TenantName, UserName, WorkloadSpec,
 };
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};

@@ -1,7 +1,7 @@
 //! A golden trace in small, the future kept from the policy, and inputs that are refused.
 
 use super::*;
-use coordinator_admission::policy::PoolOrder;
+use platform_spec::PoolOrder;
 use std::fmt::Write as _;
 
 const JOBS: &str = include_str!("tests/philly/jobs.csv");

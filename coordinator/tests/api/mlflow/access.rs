@@ -2,7 +2,7 @@
 
 use super::table::{Fixture, rows};
 use crate::harness::{Caller, PRIVATE, Platform};
-use coordinator_admission::policy::Role::{Member, TenantAdmin, Viewer};
+use platform_spec::Role::{Member, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The API of MLflow, by plain requests. Its real clients are tried elsewhere.
 
 use crate::harness::{Caller, Platform};
-use coordinator_admission::policy::Role::{Member, Viewer};
+use platform_spec::Role::{Member, Viewer};
 use serde_json::{Value, json};
 
 const API: &str = "/api/2.0/mlflow";

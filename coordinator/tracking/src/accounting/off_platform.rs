@@ -3,23 +3,10 @@
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use platform_spec::OffPlatformRow;
+use platform_spec::{OffPlatformRow, OffPlatformTotal};
 
 /// How long a row is kept.
 const KEPT_US: u64 = 2 * 366 * 24 * 3_600 * 1_000_000;
-
-/// What one user did with one command.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OffPlatformTotal {
-    /// Operating-system user.
-    pub user: String,
-    /// Command, as the kernel shortens it.
-    pub command: String,
-    /// On so many nodes.
-    pub nodes: u64,
-    /// Device-microseconds.
-    pub gpu_us: u64,
-}
 
 /// Stores how far an agent has counted. What it counted before, it has counted again.
 pub(crate) async fn store(

@@ -1,8 +1,8 @@
 //! Makes one curve of a resumed run's metric. The steps between a checkpoint and the interruption are logged twice; reads
 //! leave out the first version, whose work was lost. Both stay stored.
 
-use crate::metrics::points::Point;
 use platform_spec::checkpoints::ResumeView;
+use platform_spec::tracking::Point;
 use std::ops::Range;
 
 /// The points of one metric that later attempts have superseded.

@@ -7,6 +7,7 @@
 //! notice when the disk changes a value. PostgreSQL sums its pages, and coordinators of earlier versions
 //! may read it too, so it gets version 1.
 
+use platform_spec::tracking::Point;
 use sha2::{Digest as _, Sha256};
 
 /// Points of a full chunk.
@@ -20,17 +21,6 @@ pub(crate) const OPEN_POINTS: u64 = 32;
 const VERSION: u8 = 1;
 const SUMMED_VERSION: u8 = 2;
 const SUM_BYTES: usize = 4;
-
-/// One reading.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Point {
-    /// Step, as the script gave it.
-    pub step: i64,
-    /// When it was logged, by the clock of who logged it; kept as it is, even where it jumps back.
-    pub time_us: u64,
-    /// Value; NaN and infinities are values.
-    pub value: f64,
-}
 
 /// Why packed bytes cannot be read: they are not ours, or the disk changed them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

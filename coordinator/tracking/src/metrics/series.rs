@@ -4,9 +4,9 @@
 //! it has [`OPEN_POINTS`]. When the series passes a multiple of [`SMALL_POINTS`], the chunks since the previous multiple
 //! are merged, and the same happens at multiples of [`CHUNK_POINTS`]. Full chunks are never touched again.
 
-use super::points::{CHUNK_POINTS, Point};
-use super::points::{OPEN_POINTS, SMALL_POINTS, pack, pack_summed, unpack};
+use super::points::{CHUNK_POINTS, OPEN_POINTS, SMALL_POINTS, pack, pack_summed, unpack};
 use crate::database::{Transaction, placeholders};
+use platform_spec::tracking::Point;
 use sqlx::AssertSqlSafe;
 use std::collections::HashMap;
 

@@ -6,8 +6,9 @@ use crate::error::TrackingError;
 use crate::journal::{Body, Readings, Record};
 use crate::metrics::series::{self, OpenSeries};
 use crate::registry::{Version, store_version};
-use crate::views::{Appended, Artifact, Author, Past};
+use crate::views::{Appended, Author, Past};
 use crate::{MAX_KEYS_PER_RUN, checkpoints};
+use platform_spec::tracking::Artifact;
 use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
 

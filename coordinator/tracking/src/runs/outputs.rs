@@ -5,8 +5,8 @@
 
 use crate::database::{Transaction, column};
 use crate::documents;
-use crate::views::Artifact;
 use platform_spec::outputs::OutputReport;
+use platform_spec::tracking::Artifact;
 use std::collections::BTreeMap;
 
 const REPORTS: &str = "output-reports";

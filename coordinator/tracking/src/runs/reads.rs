@@ -3,14 +3,12 @@
 use crate::checkpoints::curve::Superseded;
 use crate::database::{Transaction, Value, column, record};
 use crate::error::TrackingError;
-use crate::metrics::points::{CHUNK_POINTS, Point, Thinner, unpack};
+use crate::metrics::points::{CHUNK_POINTS, Thinner, unpack};
 use crate::store::Tracking;
-use crate::views::{
-    Artifact, Latest, ModelVersion, Progress, Referrer, RegisteredModel, RunSummary, Series,
-    TrackedRun,
-};
+use crate::views::{Latest, Referrer, RegisteredModel, RunSummary, Series, TrackedRun};
 use crate::{MAX_SERIES_POINTS, checkpoints};
 use futures::TryStreamExt;
+use platform_spec::tracking::{Artifact, ModelVersion, Point, Progress};
 use sqlx::AssertSqlSafe;
 use std::collections::{BTreeMap, HashMap};
 

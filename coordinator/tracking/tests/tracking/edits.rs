@@ -2,9 +2,8 @@
 
 use crate::backends::{Place, on_each_database};
 use crate::{ana, append, points_line};
-use coordinator_tracking::{
-    Artifact, Batch, Edits, NewRun, NewVersion, Point, Tracking, TrackingError, Which,
-};
+use coordinator_tracking::{Batch, Edits, NewRun, NewVersion, Tracking, TrackingError, Which};
+use platform_spec::tracking::{Artifact, Point};
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -3,7 +3,8 @@
 use crate::backends::{Place, on_each_database};
 use crate::{ana, append, found, newest, points_line, steps};
 use bytes::Bytes;
-use coordinator_tracking::{MAX_CALL_BYTES, Numbering, Progress, TrackingError};
+use coordinator_tracking::{MAX_CALL_BYTES, Numbering, TrackingError};
+use platform_spec::tracking::Progress;
 use std::sync::Arc;
 
 on_each_database!(

@@ -14,7 +14,8 @@ mod volume;
 
 use bytes::Bytes;
 use coordinator_tracking::search::RunSearch;
-use coordinator_tracking::{Author, Point, Tracking, TrackingError};
+use coordinator_tracking::{Author, Tracking, TrackingError};
+use platform_spec::tracking::Point;
 use std::fmt::Write;
 
 /// One `points` record of one metric, its points numbered on from `first`.

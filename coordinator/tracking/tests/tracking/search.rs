@@ -3,7 +3,8 @@
 use crate::backends::{Place, on_each_database};
 use crate::{ana, found, newest};
 use coordinator_tracking::search::{Candidate, Field, Filter, Order, RUNS, RunSearch, Stage};
-use coordinator_tracking::{Batch, NewRun, Point, RunChange, Tracking};
+use coordinator_tracking::{Batch, NewRun, RunChange, Tracking};
+use platform_spec::tracking::Point;
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Sign-on through an OpenID Connect provider: settings, logins and accounts.
 
 use crate::http::TokenCreated;
+use platform_spec::SignOnPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -8,43 +9,6 @@ use serde::{Deserialize, Serialize};
 pub const SIGN_ON_CALLBACK: &str = "/v1/sign-on/callback";
 /// Prefix of the tokens that `platform login` gets by signing on. `platform logout` revokes them.
 pub const SIGN_ON_CLI_PREFIX: &str = "plt_cli_";
-
-/// The sign-on provider, and what its groups mean on the platform.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SignOnPolicy {
-    /// Issuer URL of the provider.
-    pub issuer: String,
-    /// Client id of the platform at the provider.
-    pub client_id: String,
-    /// Address at which browsers reach the platform. The redirect URL is this with `/v1/sign-on/callback`.
-    pub public_url: String,
-    /// Scopes besides `openid`. Empty in a request: those of `profile`, `email`, `groups` and `offline_access` that the
-    /// provider offers.
-    pub scopes: Vec<String>,
-    /// The `prompt` parameter of logins in a browser. Empty: none.
-    pub prompt: String,
-    /// Claim from which a new account gets its user name.
-    pub user_claim: String,
-    /// Claim that lists the groups of a person.
-    pub groups_claim: String,
-    /// How long a token is valid after the provider has last confirmed its owner.
-    pub token_life_ms: u64,
-    /// Mapping of groups. Of a person's groups the one with the highest role counts, and the first among equals.
-    pub groups: Vec<GroupMapping>,
-}
-
-/// Tenant and role of the members of a group.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct GroupMapping {
-    /// The group, exactly as the provider names it.
-    pub group: String,
-    /// Tenant of its members.
-    pub tenant: String,
-    /// `viewer`, `member`, `tenant-admin` or `platform-admin`.
-    pub role: String,
-}
 
 /// New settings of sign-on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -1,6 +1,7 @@
 //! Runs of a period, for simulations.
 
 use crate::http::RunSpec;
+use platform_spec::Spell;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +35,7 @@ pub struct HistoryRun {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub array: Option<String>,
     /// Times in which it held devices, oldest first.
-    pub spells: Vec<HistorySpell>,
+    pub spells: Vec<Spell>,
     /// `succeeded`, `failed` or `cancelled`. Absent: it has not ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
@@ -45,19 +46,6 @@ pub struct HistoryRun {
     pub gpu_us: u64,
     /// Cost in the period, in millionths of the currency.
     pub cost_micro: u64,
-}
-
-/// A time in which a run held devices.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HistorySpell {
-    /// When it got the devices.
-    pub placed_us: u64,
-    /// When it released the last of them. Absent: it still holds them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ended_us: Option<u64>,
-    /// Whether it was stopped for another run.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub preempted: bool,
 }
 
 /// An array of a period.

@@ -1,9 +1,10 @@
 //! Runs: submit, list, watch and explain.
 
 use crate::http::{
-    ArrayView, BudgetView, ElementCount, ElementView, MetricLatest, OutlookView, Progress, RunSpec,
+    ArrayView, BudgetView, ElementCount, ElementView, MetricLatest, Outlook, Progress, RunSpec,
     SweepRequest,
 };
+use platform_spec::Justification;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -74,7 +75,7 @@ pub struct SubmitResponse {
     pub reasons: Vec<String>,
     /// What it would wait for, if `outlook` was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outlook: Option<OutlookView>,
+    pub outlook: Option<Outlook>,
 }
 
 /// A run.
@@ -129,7 +130,7 @@ pub struct RunView {
     pub idle: Option<IdleView>,
     /// Newest reason that was given for idle GPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub justification: Option<JustificationView>,
+    pub justification: Option<Justification>,
     /// Nodes that still have to send files, metrics, models or logs of the ended run. Always empty in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsent: Vec<UnsentView>,
@@ -263,7 +264,7 @@ pub struct Explanation {
     pub queue_ahead: u64,
     /// What it waits for and when it is expected to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outlook: Option<OutlookView>,
+    pub outlook: Option<Outlook>,
     /// What to do next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
@@ -291,19 +292,6 @@ pub struct IdleView {
     pub stop_at_us: Option<u64>,
     /// Cost of the idle time, in millionths of the currency.
     pub cost_micro: u64,
-}
-
-/// Reason why the GPUs of a run may be idle.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct JustificationView {
-    /// Who gave the reason, for example `user:ana@nlp`.
-    pub by: String,
-    /// The reason.
-    pub reason: String,
-    /// When it was given.
-    pub at_us: u64,
-    /// Until when the GPUs may be idle.
-    pub until_us: u64,
 }
 
 /// Allows the GPUs of a run to be idle for a time.

@@ -2,20 +2,16 @@
 
 mod arrays;
 mod decisions;
-mod estimates;
 mod history;
 mod lifecycle;
 mod pipelines;
 mod schedules;
 mod search;
-mod spec;
 
 pub use arrays::*;
 pub use decisions::*;
-pub use estimates::*;
 pub use history::*;
 pub use lifecycle::*;
 pub use pipelines::*;
 pub use schedules::*;
 pub use search::*;
-pub use spec::*;

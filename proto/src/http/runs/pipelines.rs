@@ -1,6 +1,6 @@
 //! Pipelines, their steps, and where a model came from.
 
-use crate::http::{ArtifactView, RunView};
+use crate::http::{Artifact, RunView};
 use platform_spec::{DataSource, StepOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub struct StepRequest {
     pub command: Vec<String>,
     /// Blobs that the node puts into the project folder of the step.
     #[serde(default)]
-    pub files: Vec<ArtifactView>,
+    pub files: Vec<Artifact>,
     /// Runs of the steps whose results it takes.
     #[serde(default)]
     pub needs: Vec<String>,

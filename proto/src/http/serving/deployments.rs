@@ -1,6 +1,7 @@
 //! Deployments of registered models, their releases and approvals.
 
-use crate::http::ArtifactView;
+use crate::http::Artifact;
+use platform_spec::Override;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -146,7 +147,7 @@ pub struct ReleaseView {
     pub metric: MetricGateView,
     /// Settings that differ from the defaults of the policy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub overrides: Vec<OverrideView>,
+    pub overrides: Vec<Override>,
     /// Reason that was given for the release or its overrides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -197,17 +198,6 @@ pub struct MetricGateView {
     /// Name of the metric that was compared, for example `val_accuracy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<String>,
-}
-
-/// A setting that differs from the default of the policy.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct OverrideView {
-    /// Name of the setting.
-    pub key: String,
-    /// Default value.
-    pub before: String,
-    /// Value in use.
-    pub after: String,
 }
 
 /// The approval of a release by another person.
@@ -307,5 +297,5 @@ pub struct DeploymentChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileList {
     /// Files, each with its own hash.
-    pub files: Vec<ArtifactView>,
+    pub files: Vec<Artifact>,
 }

@@ -1,5 +1,6 @@
 //! Adoption: GPU time of runs, compared with GPU time of other processes.
 
+use platform_spec::OffPlatformTotal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,17 +27,4 @@ pub struct AdoptionReport {
     pub off_platform: Vec<OffPlatformTotal>,
     /// Whether some of the runs used simulated GPUs.
     pub simulated: bool,
-}
-
-/// GPU time that one operating-system user spent outside the platform with one command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OffPlatformTotal {
-    /// Operating-system user.
-    pub user: String,
-    /// Name of the command, which Linux cuts after 15 characters.
-    pub command: String,
-    /// Number of nodes on which it ran.
-    pub nodes: u64,
-    /// GPU time in microseconds.
-    pub gpu_us: u64,
 }

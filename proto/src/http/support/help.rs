@@ -1,6 +1,7 @@
 //! Requests for help, buddies, and the platform team's calendar.
 
 use crate::http::{CalendarEntry, Explanation};
+use platform_spec::Buddy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -85,22 +86,11 @@ pub struct CloseRequest {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BuddyList {
     /// Users who have a buddy.
-    pub buddies: Vec<BuddyView>,
+    pub buddies: Vec<Buddy>,
     /// Users who are given newcomers.
     pub volunteers: Vec<String>,
     /// Newcomers who have no buddy yet.
     pub waiting: Vec<String>,
-}
-
-/// A user and their buddy.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct BuddyView {
-    /// The user.
-    pub user: String,
-    /// The colleague who helps them.
-    pub buddy: String,
-    /// When they were paired.
-    pub since_us: u64,
 }
 
 /// The buddy that a user is to have.

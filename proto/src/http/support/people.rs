@@ -1,5 +1,6 @@
 //! The directory of engineers, and notes for the adoption report. Dates are `YYYY-MM-DD` in the platform's time zone.
 
+use platform_spec::NoteKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -120,24 +121,12 @@ pub struct FrictionView {
     pub cause: String,
 }
 
-/// What a note counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum NoteSubject {
-    /// Models that were deployed without the platform.
-    Deployment,
-    /// Experiments that were not logged.
-    Experiment,
-    /// Requests for help by chat, mail or in person.
-    Help,
-}
-
 /// A manual entry for the adoption report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoteRequest {
     /// What is counted.
-    pub kind: NoteSubject,
+    pub kind: NoteKind,
     /// How many.
     pub count: u32,
     /// Day on which it happened, as `2026-11-02`. Absent: today.
@@ -153,7 +142,7 @@ pub struct NoteView {
     /// Number of the note.
     pub number: u64,
     /// What is counted.
-    pub kind: NoteSubject,
+    pub kind: NoteKind,
     /// How many.
     pub count: u32,
     /// Day on which it happened.

@@ -3,14 +3,13 @@
 //! Circles in the tree, quotas above the pool, limits below quotas, absurd sizes and gangs larger than
 //! any cluster are refused where they are set or submitted: the tests of `state` hold those.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command, Entry};
-use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome};
+use coordinator_core::runs::{EndKind, RunOutcome};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, Planner, explain, plan};
 use platform_checker::judge;
-use platform_spec::RunId;
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 const MANY: u64 = 200_000;

@@ -1,12 +1,11 @@
 //! Where several claim at once: what the rules promise each of them beside the others, and what they do not.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{Command, QuotaChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, plan};
 use platform_checker::{Violation, judge};
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 

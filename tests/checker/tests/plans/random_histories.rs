@@ -5,16 +5,15 @@
 //! platform-checker random_histories
 
 use coordinator_admission::NodeDescription;
-use coordinator_admission::policy::{Fault, Policy, PoolOrder};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command, Entry, MemberReport, ParentChange, QuotaChange};
-use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase};
+use coordinator_core::runs::{EndKind, MemberEnd};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::{describe, end, gpus, node_name, pool_name, share, submit, tenant_name};
 use coordinator_scheduler::{Planner, plan};
 use platform_checker::judge;
 use platform_spec::{
-    Epoch, FEATURE_LEVEL, LaunchOptions, MemberKey, NodeName, PoolName, TenantName,
+    Epoch, FEATURE_LEVEL, Fault, LaunchOptions, MemberKey, MemberPhase, NodeName, Policy, PoolName,
+    PoolOrder, TenantName, WorkloadSpec,
 };
 use proptest::prelude::*;
 

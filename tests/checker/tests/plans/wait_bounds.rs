@@ -1,14 +1,12 @@
 //! How long anybody waits when everybody obeys: owners for what they lent, large gangs behind small
 //! runs, and nobody for a neighbour's long queue. Time is played through event by event.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
-use coordinator_core::runs::{EndKind, MemberPhase, Run};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::{EndKind, Run};
 use coordinator_fixtures::*;
 use coordinator_scheduler::plan;
 use platform_checker::judge;
-use platform_spec::RunId;
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

@@ -1,12 +1,10 @@
 //! The checker finds plans that fit and yet break a promise: of wires and racks, of the order of one
 //! tenant's runs, and of devices that are kept.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::runs::MemberPhase;
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, plan};
 use platform_checker::{Violation, judge};
-use platform_spec::RunId;
+use platform_spec::{MemberPhase, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 

@@ -1,15 +1,13 @@
 //! The checker is a check that can fail: a right plan passes, and each way of spoiling it is found.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, ParentChange};
+use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::placement::{Placement, Preemption};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, plan};
 use platform_checker::{Violation, judge};
-use platform_spec::{RunId, TenantName};
+use platform_spec::{RunId, TenantName, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 

@@ -5,15 +5,12 @@ use crate::Defect;
 use crate::network::Party;
 use crate::state::users::{Answer, Call, Request};
 use crate::world::{Happening, World};
-use coordinator_admission::policy::{Fault, Policy};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, QuotaChange};
+use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::nodes::{Node, NodeCondition};
 use coordinator_core::state::Event;
 use coordinator_fixtures::{pool_name, tenant_name};
-use platform_spec::{NodeName, RunId, TenantName};
+use platform_spec::{Fault, NodeName, Policy, RunId, TenantName, WorkloadSpec};
 
 const PATIENCE_US: u64 = 3_000_000;
 const ASK_AGAIN_US: u64 = 150_000;

@@ -4,7 +4,7 @@
 
 use cli_client::parse;
 use cli_output::failure::Failure;
-use platform_proto::interpreter;
+use platform_spec::runs::interpreter;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Component, Path, PathBuf};

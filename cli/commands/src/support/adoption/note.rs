@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use cli_client::Client;
 use cli_output::Printer;
 use cli_output::failure::Outcome;
-use platform_proto::http::{NoteList, NoteRequest, NoteSubject, NoteView};
+use platform_proto::http::{NoteKind, NoteList, NoteRequest, NoteView};
 
 const NOTES: &str = "/v1/adoption/notes";
 
@@ -52,9 +52,9 @@ pub struct Counted {
 /// Runs one of its subcommands.
 pub async fn run(client: &Client, printer: &Printer, verb: Note) -> Outcome {
     let (kind, counted) = match verb {
-        Note::Deployment(counted) => (NoteSubject::Deployment, counted),
-        Note::Experiment(counted) => (NoteSubject::Experiment, counted),
-        Note::Help(counted) => (NoteSubject::Help, counted),
+        Note::Deployment(counted) => (NoteKind::Deployment, counted),
+        Note::Experiment(counted) => (NoteKind::Experiment, counted),
+        Note::Help(counted) => (NoteKind::Help, counted),
         Note::List => {
             let list: NoteList = client.get(NOTES).await?;
             return printer.finish(&list, |paint| cli_views::adoption_notes(&list, paint));

@@ -19,7 +19,7 @@ use cli_views::registry::{self, Told};
 use folder::Found;
 use manifest::Registration;
 use platform_proto::http::{JournalAnswer, ModelView, RecordResult, Whoami};
-use serde::Serialize;
+use platform_spec::tracking::Artifact;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use std::fs::File;
@@ -171,12 +171,12 @@ async fn import(client: Option<&Client>, printer: &Printer, prepared: Prepared) 
         let bytes = serde_json::to_vec_pretty(&manifest)
             .map_err(|error| Failure::error(format!("cannot write the manifest: {error}")))?;
         let addressed = address(printer, files)?;
-        let own = Addressed {
+        let own = Artifact {
             path: manifest::FILE.to_owned(),
             sha256: hex::encode(Sha256::digest(&bytes)),
             size_bytes: bytes.len() as u64,
         };
-        let listed: Vec<&Addressed> = addressed
+        let listed: Vec<&Artifact> = addressed
             .iter()
             .map(|(_, file)| file)
             .chain([&own])
@@ -218,16 +218,8 @@ async fn check_owner(client: &Client, name: &str) -> Result<(), Failure> {
     )))
 }
 
-/// A file by its content.
-#[derive(Debug, Clone, Serialize)]
-struct Addressed {
-    path: String,
-    sha256: String,
-    size_bytes: u64,
-}
-
 /// Reads every file but a manifest, whose place ours takes.
-fn address(printer: &Printer, files: Vec<Found>) -> Result<Vec<(PathBuf, Addressed)>, Failure> {
+fn address(printer: &Printer, files: Vec<Found>) -> Result<Vec<(PathBuf, Artifact)>, Failure> {
     let total = files.iter().map(|file| file.seen.size_bytes).sum();
     let bar = printer.byte_bar(total, "reading");
     let mut addressed = Vec::new();
@@ -239,7 +231,7 @@ fn address(printer: &Printer, files: Vec<Found>) -> Result<Vec<(PathBuf, Address
         let path = file.seen.path;
         addressed.push((
             file.place,
-            Addressed {
+            Artifact {
                 path,
                 sha256,
                 size_bytes,
@@ -254,7 +246,7 @@ fn address(printer: &Printer, files: Vec<Found>) -> Result<Vec<(PathBuf, Address
 async fn send(
     client: &Client,
     printer: &Printer,
-    files: &[(PathBuf, Addressed)],
+    files: &[(PathBuf, Artifact)],
 ) -> Result<(), Failure> {
     let mut missing = Vec::new();
     for (place, file) in files {
@@ -281,7 +273,7 @@ async fn send(
 fn journal(
     registration: &Registration,
     manifest: &Map<String, Value>,
-    files: &[&Addressed],
+    files: &[&Artifact],
 ) -> Result<String, Failure> {
     let now_us = registration.created_us;
     let records = [

@@ -2,6 +2,4 @@
 
 pub(crate) mod health;
 pub(crate) mod node;
-pub(crate) mod policy;
-mod priorities;
 pub(crate) mod quota;

@@ -1,12 +1,11 @@
 //! Converts quotas and pool settings between their HTTP and stored forms.
 
 use crate::server::ApiError;
-use coordinator_admission::policy::PoolOrder;
 use coordinator_admission::quotas::{self, Meter};
 use coordinator_core::placement::Preemption;
 use coordinator_core::state::State;
 use platform_proto::http::{PreemptedView, QuotaView};
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{PoolName, PoolOrder, TenantName};
 
 /// A tenant's lines in a pool as clients read them: that over all models, and of each model for which
 /// it has a line or holds devices that others have one for.

@@ -3,14 +3,13 @@
 use super::spec::shown_spec;
 use crate::costs::report::whole_gpu_us;
 use crate::server::{ApiError, Identity};
-use coordinator_admission::workload::{ArrayRequest, Parameter};
 use coordinator_core::arrays::{Array, ArrayLine};
 use coordinator_core::costs::run_ledger_rows;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use coordinator_services::agents::convert::parameters_to_json;
 use platform_proto::http::{ArrayView, ElementCount, ElementView, SweepRequest};
-use platform_spec::LedgerRow;
+use platform_spec::{ArrayRequest, LedgerRow, Parameter};
 use serde_json::Value;
 
 /// Exit code of an attached client when an element failed, whatever that one's own was.

@@ -1,32 +1,23 @@
 //! A period's runs between HTTP and the core's words. A client that replays a history reads it back
 //! with the same conversions that wrote it.
 
-use super::spec;
 use crate::costs::report;
 use crate::server::ApiError;
 use coordinator_core::arrays::Array;
-use coordinator_core::dry_run::{Charge, PastRun, Spell};
+use coordinator_core::dry_run::{Charge, PastRun};
 use coordinator_core::runs::RunOutcome;
-use platform_proto::http::{ErrorBody, HistoryArray, HistoryRun, HistorySpell};
-use platform_spec::{ArrayId, TenantName, UserName, WHOLE_DEVICE_MILLI};
+use platform_proto::http::{ErrorBody, HistoryArray, HistoryRun};
+use platform_spec::{ArrayId, RunSpec, TenantName, UserName, WHOLE_DEVICE_MILLI, WorkloadSpec};
 
 pub fn run_to_http(run: &PastRun) -> HistoryRun {
     HistoryRun {
         id: run.id.to_string(),
-        spec: spec::spec_to_http(&run.spec),
+        spec: RunSpec::from(&run.spec),
         tenant: run.tenant.to_string(),
         user: run.user.to_string(),
         submitted_us: run.submitted_us,
         array: run.array.map(|array| array.to_string()),
-        spells: run
-            .spells
-            .iter()
-            .map(|spell| HistorySpell {
-                placed_us: spell.placed_us,
-                ended_us: spell.ended_us,
-                preempted: spell.preempted,
-            })
-            .collect(),
+        spells: run.spells.clone(),
         outcome: run
             .end
             .as_ref()
@@ -74,20 +65,12 @@ fn read_run(run: HistoryRun) -> Result<PastRun, ApiError> {
         .transpose()?;
     Ok(PastRun {
         id: run.id.parse()?,
-        spec: spec::spec_from_http(run.spec)?,
+        spec: WorkloadSpec::from_wire(run.spec)?,
         tenant: TenantName::new(&run.tenant)?,
         user: UserName::new(&run.user)?,
         submitted_us: run.submitted_us,
         array,
-        spells: run
-            .spells
-            .iter()
-            .map(|spell| Spell {
-                placed_us: spell.placed_us,
-                ended_us: spell.ended_us,
-                preempted: spell.preempted,
-            })
-            .collect(),
+        spells: run.spells,
         end: outcome.zip(run.ended_us),
         charge: Charge {
             gpu_milli_us: u128::from(run.gpu_us) * u128::from(WHOLE_DEVICE_MILLI),

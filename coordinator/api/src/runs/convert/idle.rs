@@ -3,7 +3,7 @@
 use coordinator_core::budgets::money_text;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_proto::http::{IdleView, JustificationView};
+use platform_proto::http::IdleView;
 use platform_spec::utc_text;
 
 /// That the devices of a live run idle, as clients read it.
@@ -14,17 +14,6 @@ pub fn idle_view(state: &State, run: &Run, now_us: u64) -> Option<IdleView> {
         warned_us: idle.warned_us,
         stop_at_us: state.idle_stop_at_us(run),
         cost_micro: state.idle_cost_micro(run, now_us.max(idle.since_us)),
-    })
-}
-
-/// Why the devices of a run may idle, as clients read it.
-pub fn justification_view(run: &Run) -> Option<JustificationView> {
-    let justification = run.justification.as_deref()?;
-    Some(JustificationView {
-        by: justification.by.clone(),
-        reason: justification.reason.clone(),
-        at_us: justification.at_us,
-        until_us: justification.until_us,
     })
 }
 

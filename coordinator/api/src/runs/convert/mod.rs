@@ -6,4 +6,3 @@ pub(crate) mod history;
 mod idle;
 pub(crate) mod run;
 pub(crate) mod spec;
-pub(crate) mod start_estimate;

@@ -4,16 +4,15 @@ use super::spec::shown_spec;
 use super::{array, idle};
 use crate::costs::report::whole_gpu_us;
 use crate::server::Identity;
-use coordinator_admission::DeviceDescription;
-use coordinator_admission::workload::WorkloadSpec;
+use coordinator_admission::{DeviceDescription, discount_percent};
 use coordinator_core::costs::run_ledger_rows;
 use coordinator_core::runs::{
-    Attempt, DeviceGrant, EndKind, MemberEnd, MemberPhase, Run, RunOutcome, RunPhase, StopReason,
+    Attempt, DeviceGrant, EndKind, MemberEnd, Run, RunOutcome, RunPhase, StopReason,
 };
 use coordinator_core::state::State;
 use coordinator_scheduler::explain::missing_nodes;
 use platform_proto::http::{AttemptView, GrantView, MemberView, RunSpec, RunView};
-use platform_spec::{LedgerRow, TenantName};
+use platform_spec::{LedgerRow, MemberPhase, TenantName, WorkloadSpec};
 
 /// One run as the caller reads it; what it holds is charged until `now_us`.
 pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> RunView {
@@ -59,7 +58,7 @@ pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> R
         currency: state.policy().currency.clone(),
         simulated: rows.iter().any(|row| row.simulated),
         idle: idle::idle_view(state, run, now_us),
-        justification: idle::justification_view(run),
+        justification: run.justification.as_deref().cloned(),
         unsent: Vec::new(),
     }
 }
@@ -248,9 +247,7 @@ pub struct HourPrice {
 
 /// What an hour of the whole run costs.
 pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -> HourPrice {
-    let discount = state
-        .policy()
-        .discount_percent(state.tenants(), tenant, spec);
+    let discount = discount_percent(state.policy(), state.tenants(), tenant, spec);
     let demand = state.policy().demand(spec);
     let (least, dearest) = devices_for(state, spec)
         .filter(|device| {

@@ -1,9 +1,9 @@
 //! What a run may name as its pools, and where it may be placed.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, RefusalKind};
 use coordinator_core::runs::{Attempt, EndKind};
 use coordinator_fixtures::*;
+use platform_spec::WorkloadSpec;
 
 fn world() -> World {
     let mut world = World::new();

@@ -1,14 +1,14 @@
 //! Priorities by name and by number, who may use which, and what stays with a run.
 
-use coordinator_admission::policy::{Policy, PriorityClass, Role};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, RefusalKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{PoolName, RunId, TenantName, UserName};
+use platform_spec::{
+    Policy, PoolName, PriorityClass, Role, RunId, TenantName, UserName, WorkloadSpec,
+};
 
 /// The class of a run that is admitted, or words of the refusal.
 type Answer = Result<&'static str, &'static str>;

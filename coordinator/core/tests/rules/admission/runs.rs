@@ -1,12 +1,10 @@
 //! What a submit may ask, and how each refusal says what was given, what is allowed, what to do.
 
-use coordinator_admission::policy::TagMode;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{Refusal, RefusalKind, runs};
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{Warning, WarningSignal};
+use platform_spec::{TagMode, Warning, WarningSignal, WorkloadSpec};
 use std::collections::BTreeMap;
 
 fn world() -> World {

@@ -2,16 +2,17 @@
 //! an administrator names for all.
 
 use crate::deployments::rollout;
-use coordinator_admission::policy::Policy;
 use coordinator_admission::runs::resolve;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{NodeDescription, RefusalKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::ReleasePhase;
-use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
-use platform_spec::{DEFAULT_IMAGE_LEVEL, LaunchOptions, PACKAGE_INDEXES_LEVEL, RunId};
+use platform_spec::{
+    DEFAULT_IMAGE_LEVEL, LaunchOptions, MemberPhase, PACKAGE_INDEXES_LEVEL, Policy, RunId,
+    WorkloadSpec,
+};
 use std::collections::BTreeMap;
 
 /// What an administrator names for all.

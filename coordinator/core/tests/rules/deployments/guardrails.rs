@@ -2,12 +2,11 @@
 
 use super::rollout::{REASON, deploy, model, release, start_replicas, token, validate, weights};
 use coordinator_admission::releases::{DeployRequest, Goal, Threshold};
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, Entry};
+use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::deployments::ReleasePhase;
-use coordinator_core::runs::{MemberPhase, Run};
+use coordinator_core::runs::Run;
 use coordinator_fixtures::World;
-use platform_spec::{RunId, UserName};
+use platform_spec::{MemberPhase, RunId, UserName};
 
 /// What a device may give to a replica of `churn`.
 const GPU_MEMORY_CAP_MIB: u64 = 20_000;

@@ -1,17 +1,16 @@
 //! Deployments: how a release goes on by what its runs do, and which guardrails it cannot pass.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::policy::{Policy, Role};
 use coordinator_admission::releases::{
     DeployRequest, GOOD_REASON, Goal, Score, ServingOverrides, Threshold,
 };
 use coordinator_core::access::Token;
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::deployments::{Release, ReleasePhase};
-use coordinator_core::runs::{EndKind, MemberPhase};
+use coordinator_core::runs::EndKind;
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{ModelName, RunId, TenantName, UserName};
+use platform_spec::{MemberPhase, ModelName, Policy, Role, RunId, TenantName, UserName};
 use std::collections::BTreeMap;
 
 pub const REASON: &str = "customers wait for this one, and the old one is wrong";

@@ -1,14 +1,12 @@
 //! What becomes of runs whose node is cut off: fenced, kept, or waited for.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::{OnDisconnect, WorkloadSpec};
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
-use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_core::commands::{self, Command};
+use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::explain;
-use platform_spec::RunId;
+use platform_spec::{MemberPhase, OnDisconnect, RunId, WorkloadSpec};
 
 const HOUR_MS: u64 = 3_600_000;
 

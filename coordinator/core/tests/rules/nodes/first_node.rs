@@ -2,11 +2,10 @@
 //! hold them.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::runs::RunPhase;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, Waiting, explain};
-use platform_spec::{FIRST_NODE_LEVEL, RunId};
+use platform_spec::{FIRST_NODE_LEVEL, RunId, WorkloadSpec};
 
 fn early(spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec {

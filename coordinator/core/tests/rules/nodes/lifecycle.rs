@@ -1,13 +1,12 @@
 //! Nodes come, change, are withdrawn, are lost and come back.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_admission::{NodeDescription, RefusalKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 fn held() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);

@@ -2,15 +2,12 @@
 //! a shared one no more is given out than the reserve leaves.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::policy::Policy;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::State;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
-use platform_spec::RunId;
+use platform_spec::{Policy, RunId, WorkloadSpec};
 
 const RESERVE_MIB: u64 = 2_000;
 /// What the reserve leaves of a device of 80 GiB.

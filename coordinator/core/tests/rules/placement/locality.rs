@@ -1,10 +1,10 @@
 //! Runs go where their image or their files are already, among nodes that are as good.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands;
 use coordinator_core::commands::Command;
 use coordinator_fixtures::*;
+use platform_spec::WorkloadSpec;
 use std::collections::BTreeSet;
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];

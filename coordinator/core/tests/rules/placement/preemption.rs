@@ -1,13 +1,11 @@
 //! Who may be stopped for whom: checked again in `apply`, whatever a plan says.
 
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::RunId;
+use platform_spec::{RunId, WorkloadSpec};
 
 const LONG_US: u64 = 3_600_000_000;
 

@@ -1,12 +1,11 @@
 //! A plan is checked item by item when it is applied: stale or wrong, it gives no device twice.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::placement::Placement;
-use coordinator_core::runs::{EndKind, MemberPhase, RunPhase};
+use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{Exception, RunId};
+use platform_spec::{Exception, MemberPhase, RunId, WorkloadSpec};
 
 fn two_nodes() -> World {
     World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G,T4-16G")])

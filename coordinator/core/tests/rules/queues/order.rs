@@ -1,14 +1,12 @@
 //! In what order a tenant's runs wait, and that none of them waits for ever.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::policy::{Pool, PoolOrder};
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{self, EndKind, StopReason};
 use coordinator_core::state::State;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::explain;
-use platform_spec::{RunId, UserName};
+use platform_spec::{Pool, PoolOrder, RunId, UserName, WorkloadSpec};
 use proptest::prelude::*;
 
 const HOUR_US: u64 = 3_600_000_000;

@@ -1,12 +1,12 @@
 //! What comes due by the passing of time: retries after their wait, and start deadlines.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands::Command;
-use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, RunPhase};
+use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain, held};
 use coordinator_scheduler::plan;
+use platform_spec::{MemberPhase, WorkloadSpec};
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -1,11 +1,11 @@
 //! Caps of GPU memory in sum: what all runs of a model hold together.
 
-use coordinator_admission::workload::WorkloadSpec;
 use coordinator_core::commands;
 use coordinator_core::commands::Command;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{Tier, explain};
+use platform_spec::WorkloadSpec;
 
 fn of_model(model: &str, memory_mib: u64) -> WorkloadSpec {
     WorkloadSpec {

@@ -1,14 +1,12 @@
 //! How attempts and runs end: whose fault it was decides who pays for it.
 
 use coordinator_admission::RefusalKind;
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands;
-use coordinator_core::commands::Command;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::RecordingRight;
-use coordinator_core::runs::{EndKind, MemberPhase, RunOutcome, RunPhase, StopReason};
+use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{Epoch, RunId};
+use platform_spec::{Epoch, MemberPhase, RunId, WorkloadSpec};
 
 fn world() -> World {
     World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")])

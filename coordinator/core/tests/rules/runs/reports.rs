@@ -3,10 +3,10 @@
 use coordinator_admission::RefusalKind;
 use coordinator_core::commands::{self, Command, MemberReport};
 use coordinator_core::nodes::NodeCondition;
-use coordinator_core::runs::{Attempt, EndKind, MemberPhase, RunPhase};
+use coordinator_core::runs::{Attempt, EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{Epoch, RunId};
+use platform_spec::{Epoch, MemberPhase, RunId};
 
 fn running() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);

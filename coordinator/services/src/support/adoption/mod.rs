@@ -4,9 +4,8 @@
 mod tests;
 
 use super::help_requests;
-use coordinator_admission::policy::Role;
 use coordinator_core::costs::run_ledger_rows;
-use coordinator_core::people::{NoteKind, Person, PersonDetails, Stay};
+use coordinator_core::people::{Person, PersonDetails, Stay};
 use coordinator_core::runs::Run;
 use coordinator_core::schedules::CHECK_MODULE;
 use coordinator_core::sso::Account;
@@ -16,7 +15,9 @@ use coordinator_reports::adoption::{
     stretches,
 };
 use coordinator_tracking::{Tracking, TrackingError};
-use platform_spec::{HOUR_US, RunId, UserName, WHOLE_DEVICE_MILLI, cost_micro, gpu_milli_us};
+use platform_spec::{
+    HOUR_US, NoteKind, Role, RunId, UserName, WHOLE_DEVICE_MILLI, cost_micro, gpu_milli_us,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

@@ -2,19 +2,16 @@
 
 use super::company::{Entered, Event, FOUNDERS, HOUR, user};
 use crate::support::help_requests;
-use coordinator_admission::policy::{Policy, Role};
-use coordinator_admission::workload::WorkloadSpec;
-use coordinator_core::commands::{Command, Entry, MemberReport};
-use coordinator_core::people::{AdoptionNote, NoteKind, PersonDetails, Stay};
-use coordinator_core::runs::{EndKind, MemberEnd, MemberPhase};
-use coordinator_core::state::State;
-use coordinator_core::{commands, state};
+use coordinator_core::commands::{self, Command, Entry, MemberReport};
+use coordinator_core::people::{AdoptionNote, PersonDetails, Stay};
+use coordinator_core::runs::{EndKind, MemberEnd};
+use coordinator_core::state::{self, State};
 use coordinator_scheduler::plan;
 use coordinator_tracking::{Author, Database, Tracking};
 use platform_proto::http::HelpView;
 use platform_spec::{
-    FEATURE_LEVEL, MemberKey, ModelName, NodeName, OffPlatformRow, OutboxRecord, RunId, TenantName,
-    UserName, user_actor,
+    FEATURE_LEVEL, MemberKey, MemberPhase, ModelName, NodeName, NoteKind, OffPlatformRow,
+    OutboxRecord, Policy, Role, RunId, TenantName, UserName, WorkloadSpec, user_actor,
 };
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,15 @@
-//! The resources that one rank of a run needs on its node.
+//! The resources that one rank of a run needs on one node.
 
-use crate::hardware::Grant;
-use platform_spec::WHOLE_DEVICE_MILLI;
+use serde::{Deserialize, Serialize};
+
+/// A share of one device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// Thousandths of compute.
+    pub share_milli: u32,
+    /// Memory, MiB.
+    pub memory_mib: u64,
+}
 
 /// What one member needs of one node, read off a resolved spec.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +52,10 @@ impl MemberDemand {
     pub fn memory_on(&self, device_memory_mib: u64) -> u64 {
         let given_out_mib = self.memory_given_out(device_memory_mib);
         // In two parts, so that no product overflows.
-        let (share, whole) = (u64::from(self.share_milli), u64::from(WHOLE_DEVICE_MILLI));
+        let (share, whole) = (
+            u64::from(self.share_milli),
+            u64::from(crate::WHOLE_DEVICE_MILLI),
+        );
         let proportion = (given_out_mib / whole)
             .saturating_mul(share)
             .saturating_add(given_out_mib % whole * share / whole);

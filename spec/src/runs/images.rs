@@ -1,6 +1,8 @@
 //! Names of container images, read by the grammar of the OCI distribution as engines keep it: a name that is none
 //! is refused before it reaches an engine, a registry or a build.
 
+use crate::InvalidValue;
+
 /// What a name looks like, for whoever wrote another.
 pub const EXAMPLE: &str = "registry.example/team/image:tag, or one with @sha256:…";
 
@@ -110,6 +112,16 @@ fn is_digest(text: &str) -> bool {
         && digits
             .bytes()
             .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Whether a client names an image.
+pub fn check_image(image: &str) -> Result<(), InvalidValue> {
+    match ImageName::parse(image) {
+        Some(_) => Ok(()),
+        None => {
+            Err(InvalidValue::new(format!("{image:?} is no name of an image")).allowed(EXAMPLE))
+        }
+    }
 }
 
 #[cfg(test)]

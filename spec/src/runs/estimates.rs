@@ -4,34 +4,36 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What a waiting run waits for, when it is expected to start, and what would make it start now.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct OutlookView {
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "OutlookView")]
+pub struct Outlook {
     /// Its position in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub position: Option<PositionView>,
+    pub position: Option<Position>,
     /// Some of the runs that hold what it needs, first those that end first.
     #[serde(default)]
-    pub holders: Vec<HolderView>,
+    pub holders: Vec<Holder>,
     /// Number of further runs that hold what it needs.
     #[serde(default)]
     pub more_holders: u64,
     /// Runs that will be stopped for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gives_way: Option<GivesWayView>,
+    pub gives_way: Option<GivesWay>,
     /// When it is expected to start. Absent: not enough is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start: Option<StartView>,
+    pub start: Option<Estimate>,
     /// Whether the scheduler starts it next.
     #[serde(default)]
     pub starts_now: bool,
     /// Changes that would start it now, smallest first.
     #[serde(default)]
-    pub changes: Vec<ChangeView>,
+    pub changes: Vec<Change>,
 }
 
 /// Position of a run: the order of the tenants in the pool, and its place among the runs of its tenant.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct PositionView {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PositionView")]
+pub struct Position {
     /// Number of its tenant's runs ahead of it.
     pub ahead: u64,
     /// Number of its tenant's runs that wait in the pool, with this one.
@@ -46,8 +48,9 @@ pub struct PositionView {
 }
 
 /// A run that holds devices for which another one waits.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct HolderView {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "HolderView")]
+pub struct Holder {
     /// Id of the run.
     pub run: String,
     /// Tenant of the run.
@@ -66,26 +69,19 @@ pub struct HolderView {
 }
 
 /// Runs that will be stopped for a waiting one.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct GivesWayView {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "GivesWayView")]
+pub struct GivesWay {
     /// Ids of the runs.
     pub runs: Vec<String>,
     /// When they may be stopped at the earliest.
     pub at_us: u64,
 }
 
-/// Estimated start of a run. Four of five runs are expected to start within the interval.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct StartView {
-    /// Start if the runs before it end early: one in ten similar runs took no longer.
-    pub earliest_us: u64,
-    /// Start if the runs before it end late: nine in ten similar runs took no longer, or their time limits end them.
-    pub latest_us: u64,
-}
-
 /// A change to a request that would start the run now.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ChangeView {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ChangeView")]
+pub struct Change {
     /// Flags of `platform run`, for example `--gpus 3`.
     pub flags: String,
     /// What the change means.
@@ -93,4 +89,21 @@ pub struct ChangeView {
     /// Ids of the runs that would be stopped for it. Empty: there is room.
     #[serde(default)]
     pub gives_way: Vec<String>,
+}
+
+/// Estimated start of a run. Four of five runs are expected to start within the interval.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StartView")]
+pub struct Estimate {
+    /// Start if the runs before it end early: one in ten similar runs took no longer.
+    pub earliest_us: u64,
+    /// Start if the runs before it end late: nine in ten similar runs took no longer, or their time limits end them.
+    pub latest_us: u64,
+}
+
+impl Estimate {
+    /// Whether a start at this time is as estimated.
+    pub fn holds(&self, start_us: u64) -> bool {
+        (self.earliest_us..=self.latest_us).contains(&start_us)
+    }
 }

@@ -3,8 +3,7 @@
 //! An array is named after its first run, and its runs have the ids that follow: `array-17` of three
 //! elements is `run-17`, `run-18` and `run-19`.
 
-use super::spec::WorkloadSpec;
-use platform_spec::{ArrayId, InvalidName};
+use crate::{ArrayId, InvalidName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

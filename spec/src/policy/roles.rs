@@ -1,5 +1,6 @@
-//! The roles that a token can have.
+//! The roles of tokens.
 
+use crate::InvalidValue;
 use serde::{Deserialize, Serialize};
 
 /// What a token may do; each includes what the one before may.
@@ -61,5 +62,29 @@ impl Role {
     /// Whether people have it.
     pub fn is_a_users(self) -> bool {
         !matches!(self, Self::Agent | Self::Gateway | Self::Invitation)
+    }
+
+    pub(crate) fn from_wire(text: &str, allowed: &str) -> Result<Self, InvalidValue> {
+        Self::parse(text).ok_or_else(|| {
+            InvalidValue::new(format!("role {text:?} is not known")).allowed(allowed)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn roles_include_the_ones_below_and_agents_stand_apart() {
+        assert!(Role::PlatformAdmin.includes(Role::Viewer));
+        assert!(Role::Member.includes(Role::Member));
+        assert!(!Role::Viewer.includes(Role::Member));
+        assert!(!Role::PlatformAdmin.includes(Role::Agent));
+        assert!(!Role::Agent.includes(Role::Viewer));
+        assert!(Role::Agent.includes(Role::Agent));
+        assert!(!Role::Gateway.includes(Role::Agent));
+        assert!(!Role::Gateway.includes(Role::Viewer));
+        assert!(!Role::PlatformAdmin.includes(Role::Gateway));
     }
 }

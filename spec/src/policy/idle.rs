@@ -1,6 +1,7 @@
 //! Devices that are granted and not used: since when, what the policy does about it, and who says that it
 //! is right so.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What happens to a run whose devices idle.
@@ -43,16 +44,17 @@ pub struct Idleness {
     pub warned_us: Option<u64>,
 }
 
-/// Why a run may hold devices that idle.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Reason why the GPUs of a run may be idle.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "JustificationView")]
 pub struct Justification {
-    /// Who says so.
+    /// Who gave the reason, for example `user:ana@nlp`.
     pub by: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// When it was said.
+    /// When it was given.
     pub at_us: u64,
-    /// Until when it holds.
+    /// Until when the GPUs may be idle.
     pub until_us: u64,
 }
 

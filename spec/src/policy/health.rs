@@ -1,40 +1,8 @@
-//! Hardware faults, and the policy's response to each.
+//! Faults of nodes and devices, and the configured response to each.
 
-use platform_spec::DeviceId;
+use crate::{DeviceId, InvalidValue};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// Critical errors (XID) after which NVIDIA's catalogue asks for a reset of the device or a restart at once
-/// (<https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html>), as far as the first policies named them. An
-/// agent says it of others itself ([`Fault::needs_reset`]).
-const FATAL_XIDS: [u32; 9] = [46, 48, 62, 64, 79, 95, 109, 119, 120];
-/// Those that a program brings about by itself, by the same catalogue: its own end tells of them.
-const PROGRAMS_XIDS: [u32; 6] = [13, 31, 43, 45, 68, 69];
-
-/// What agents tell of, beside `xid-` with the number of a critical error.
-pub const FAULT_NAMES: [&str; 15] = [
-    "container-engine",
-    "container-toolkit",
-    "disk-full",
-    "driver",
-    "driver-hangs",
-    "ecc",
-    FAILED_LAUNCHES,
-    "memory-hidden",
-    "missing-devices",
-    "off-bus",
-    "off-platform",
-    "remap-failed",
-    "reset-pending",
-    SILENT,
-    "too-hot",
-];
-
-/// A launch failed by the node's own fault, and its agent asks for no other for a while.
-pub const FAILED_LAUNCHES: &str = "launches";
-
-/// A device says nothing, while the driver speaks of others.
-pub const SILENT: &str = "silent";
 
 /// Something that is wrong, as an agent sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +72,14 @@ pub struct HealthPolicy {
     pub responses: BTreeMap<String, FaultResponse>,
 }
 
+/// Critical errors (XID) after which NVIDIA's catalogue asks for a reset of the device or a restart at once
+/// (<https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html>), as far as the first policies named them. An
+/// agent says it of others itself ([`Fault::needs_reset`]).
+const FATAL_XIDS: [u32; 9] = [46, 48, 62, 64, 79, 95, 109, 119, 120];
+
+/// Those that a program brings about by itself, by the same catalogue: its own end tells of them.
+const PROGRAMS_XIDS: [u32; 6] = [13, 31, 43, 45, 68, 69];
+
 impl Default for HealthPolicy {
     fn default() -> Self {
         use FaultResponse::{Avoid, Ignore, Notify, Quarantine};
@@ -126,6 +102,25 @@ impl Default for HealthPolicy {
     }
 }
 
+/// What agents tell of, beside `xid-` with the number of a critical error.
+pub const FAULT_NAMES: [&str; 15] = [
+    "container-engine",
+    "container-toolkit",
+    "disk-full",
+    "driver",
+    "driver-hangs",
+    "ecc",
+    FAILED_LAUNCHES,
+    "memory-hidden",
+    "missing-devices",
+    "off-bus",
+    "off-platform",
+    "remap-failed",
+    "reset-pending",
+    SILENT,
+    "too-hot",
+];
+
 /// Whether a fault may be called so, or at least one where this is a `prefix*`.
 pub fn names_a_fault(pattern: &str) -> bool {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
@@ -141,6 +136,12 @@ pub fn names_a_fault(pattern: &str) -> bool {
         }
     }
 }
+
+/// A launch failed by the node's own fault, and its agent asks for no other for a while.
+pub const FAILED_LAUNCHES: &str = "launches";
+
+/// A device says nothing, while the driver speaks of others.
+pub const SILENT: &str = "silent";
 
 impl HealthPolicy {
     /// What is done about a fault: its own line, else the longest `prefix*`, else it is shown. A node that asks for no
@@ -171,5 +172,35 @@ impl HealthPolicy {
             FaultResponse::Quarantine if fault.device.is_none() => FaultResponse::Cordon,
             response => response,
         }
+    }
+
+    /// What is done about which fault, as clients read it.
+    pub(crate) fn to_wire(&self) -> BTreeMap<String, String> {
+        let responses = self.responses.iter();
+        responses
+            .map(|(fault, response)| (fault.clone(), response.as_str().to_owned()))
+            .collect()
+    }
+
+    /// The same as a client sent it.
+    pub(crate) fn from_wire(
+        responses: BTreeMap<String, String>,
+        before: &Self,
+    ) -> Result<Self, InvalidValue> {
+        let mut unknown = responses.keys().filter(|fault| !names_a_fault(fault));
+        // What an earlier version took stays until somebody removes it.
+        if let Some(fault) = unknown.find(|fault| !before.responses.contains_key(*fault)) {
+            return Err(InvalidValue::new(format!("{fault:?} names no fault"))
+                .allowed(format!("{}, xid-N, or prefix*", FAULT_NAMES.join(", "))));
+        }
+        let read = |(fault, response): (String, String)| match FaultResponse::parse(&response) {
+            Some(response) => Ok((fault, response)),
+            None => Err(InvalidValue::new(format!(
+                "{response:?} is nothing that is done about {fault}"
+            ))
+            .allowed(FaultResponse::ALL.map(FaultResponse::as_str).join(", "))),
+        };
+        let responses = responses.into_iter().map(read).collect::<Result<_, _>>()?;
+        Ok(Self { responses })
     }
 }

@@ -1,6 +1,6 @@
 //! Node pools and their queue order.
 
-use platform_spec::PoolName;
+use crate::PoolName;
 use serde::{Deserialize, Serialize};
 
 /// How a pool orders a tenant's waiting runs of one priority.

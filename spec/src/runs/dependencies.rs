@@ -2,7 +2,7 @@
 //!
 //! Written as people write it, `run-17:ok`, on the command line, in JSON and in the log alike.
 
-use platform_spec::{ArrayId, InvalidName, RunId};
+use crate::{ArrayId, InvalidName, RunId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! The back-off between a failed attempt and the next.
+//! Exponential back-off between the attempts of a failed run.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,0 +1,45 @@
+//! Values of the adoption report and of the buddy programme.
+
+use crate::UserName;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// GPU time that one operating-system user spent outside the platform with one command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OffPlatformTotal {
+    /// Operating-system user.
+    pub user: String,
+    /// Name of the command, which Linux cuts after 15 characters.
+    pub command: String,
+    /// Number of nodes on which it ran.
+    pub nodes: u64,
+    /// GPU time in microseconds.
+    pub gpu_us: u64,
+}
+
+/// What a note counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "NoteSubject")]
+pub enum NoteKind {
+    /// Models that were deployed without the platform.
+    Deployment,
+    /// Experiments that were not logged.
+    Experiment,
+    /// Requests for help by chat, mail or in person.
+    Help,
+}
+
+/// A user and their buddy.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BuddyView")]
+pub struct Buddy {
+    /// The user.
+    #[schemars(with = "String")]
+    pub user: UserName,
+    /// The colleague who helps them.
+    #[schemars(with = "String")]
+    pub buddy: UserName,
+    /// When they were paired.
+    pub since_us: u64,
+}

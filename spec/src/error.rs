@@ -1,0 +1,35 @@
+//! The error for an invalid value in a request.
+
+use crate::InvalidName;
+
+/// A value that a client sent and that cannot be stored.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct InvalidValue {
+    /// What is wrong, with the value.
+    pub message: String,
+    /// The values that are accepted.
+    pub allowed: Option<String>,
+}
+
+impl InvalidValue {
+    /// An error without a list of accepted values.
+    pub fn new(message: String) -> Self {
+        Self {
+            message,
+            allowed: None,
+        }
+    }
+
+    /// Adds the accepted values.
+    pub fn allowed(mut self, allowed: impl Into<String>) -> Self {
+        self.allowed = Some(allowed.into());
+        self
+    }
+}
+
+impl From<InvalidName> for InvalidValue {
+    fn from(error: InvalidName) -> Self {
+        Self::new(error.to_string()).allowed(error.allowed)
+    }
+}

@@ -1,0 +1,402 @@
+//! The policy, as clients send it and as the log stores it.
+//!
+//! Audit entries of earlier releases hash the `Debug` text of [`Policy`], so the names of its types are stored data too.
+
+use crate::dual::dual_struct;
+use crate::images::check_image;
+use crate::{
+    FinancePolicy, HealthPolicy, IdlePolicy, InvalidValue, MemberDemand, PriorityClass,
+    PriorityClassView, RetryPolicy, RunPolicy, ScheduledPrice, ScheduledPriceView, ServingPolicy,
+    SignOnPolicy, WHOLE_DEVICE_MILLI, WorkloadSpec, Zone, discounted_micro,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What a new platform keeps of each shared device's memory. Drivers of an H100 report up to 551 MiB as
+/// `reserved` (`nvidia-smi -q -d MEMORY`), and each process has a CUDA context of about 3 MiB for each of
+/// its 132 multiprocessors: with two runs on it that is 1,343 MiB, here rounded up. Smaller devices take less.
+const FIRST_GPU_MEMORY_RESERVE_MIB: u64 = 1536;
+
+dual_struct! {
+    /// The rules of the platform: cost tags, limits, prices, preemption and serving. A change replaces the whole policy, so
+    /// read it first.
+    pub struct PolicyView = from(stored);
+
+    /// What the platform requires of every run, and what a GPU-hour costs.
+    pub struct Policy = from_wire(wire, before: &Policy, find_zone: fn(&str) -> Result<Zone, InvalidValue>);
+
+    shared {
+        /// Version of the policy. A change must name the version that was read, else it is refused as a conflict.
+        pub version: u64,
+    }
+    wire {
+        /// Required cost tags, by key.
+        pub required_tags: BTreeMap<String, TagRule> =
+            stored.required_tags.clone().into_iter().map(|(key, allowed)| (key, TagRule { allowed })).collect(),
+        /// What to do with runs that lack a required tag: `off` (accept), `warn` or `enforce` (refuse).
+        pub tag_mode: String = stored.tag_mode.as_str().to_owned(),
+    }
+    stored {
+        /// Required cost tags, with the values allowed; an empty list allows any.
+        pub required_tags: BTreeMap<String, Vec<String>> =
+            wire.required_tags.into_iter().map(|(key, rule)| (key, rule.allowed)).collect(),
+        /// What happens without them.
+        pub tag_mode: TagMode = TagMode::from_wire(&wire.tag_mode)?,
+    }
+    shared {
+        /// Most GPU memory on one device for runs of a model, in MiB, by model name or `prefix*`.
+        pub gpu_memory_caps_mib: BTreeMap<String, u64>,
+        /// Most GPU memory for all runs of a model together, in MiB, by model name or `prefix*`.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub gpu_memory_cap_sums_mib: BTreeMap<String, u64>,
+    }
+    wire {
+        /// Memory of each shared GPU that is reserved for its driver, in MiB. Absent in a request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub gpu_memory_reserve_mib: Option<u64> = Some(stored.gpu_memory_reserve_mib),
+    }
+    stored {
+        /// Memory of each device that is given to nobody where runs share it: its driver takes some, and more
+        /// for each process. A policy stored before there was one has none, so that its log gives what it gave.
+        #[serde(default)]
+        pub gpu_memory_reserve_mib: u64 = wire.gpu_memory_reserve_mib.unwrap_or(before.gpu_memory_reserve_mib),
+    }
+    shared {
+        /// Price of a GPU-hour by GPU model, in millionths of the currency.
+        pub gpu_hour_price_micro: BTreeMap<String, u64>,
+        /// Price of a GPU-hour for all other GPU models, in millionths of the currency.
+        pub default_gpu_hour_price_micro: u64,
+    }
+    wire {
+        /// Future prices, earliest first.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub scheduled_prices: Vec<ScheduledPriceView> = stored.scheduled_prices.iter().map(Into::into).collect(),
+    }
+    stored {
+        /// Prices to come, by moment and model: each replaces its model's when its moment comes.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub scheduled_prices: Vec<ScheduledPrice> =
+            wire.scheduled_prices.into_iter().map(ScheduledPrice::from_wire).collect::<Result<_, _>>()?,
+    }
+    shared {
+        /// Currency, as an ISO 4217 code.
+        pub currency: String,
+        /// How long a run may work before it can be stopped for another one.
+        #[serde(default = "Policy::default_minimum_run_ms")]
+        pub minimum_run_ms: u64,
+        /// Time after which past GPU use of a tenant counts half, when the scheduler decides which tenant is next. 0: only
+        /// current use counts.
+        #[serde(default = "Policy::default_fair_share_half_life_ms")]
+        pub fair_share_half_life_ms: u64,
+        /// How long the next run may wait for room before the scheduler reserves devices for it.
+        #[serde(default = "Policy::default_reservation_after_ms")]
+        pub reservation_after_ms: u64,
+    }
+    wire {
+        /// Pause after the first failure of a run before it is tried again. It doubles with each failure.
+        #[serde(default = "default_retry_wait_ms")]
+        pub retry_wait_ms: u64 = stored.retry.first_wait_ms,
+        /// Longest pause before a run is tried again.
+        #[serde(default = "default_max_retry_wait_ms")]
+        pub retry_wait_longest_ms: u64 = stored.retry.longest_wait_ms,
+        /// Average utilization, in percent, below which a GPU is considered idle.
+        pub idle_below_percent: u32 = stored.idle.below_percent,
+        /// Idle time after which the user of a run is warned. Absent: never.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub idle_warn_after_ms: Option<u64> = stored.idle.warn_after_ms,
+        /// Idle time after which a run is stopped. Absent: never.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub idle_stop_after_ms: Option<u64> = stored.idle.stop_after_ms,
+        /// Longest time for which a user may justify idle GPUs at once.
+        pub longest_justification_ms: u64 = stored.idle.longest_justification_ms,
+        /// Priority classes, by name. Absent in a request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub priority_classes: Option<BTreeMap<String, PriorityClassView>> =
+            Some(stored.priority_classes.iter().map(|(name, class)| (name.clone(), class.into())).collect()),
+        /// Defaults and limits of deployments. Absent in a request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub serving: Option<ServingPolicy> = Some(stored.serving.clone()),
+        /// What to do about faults, by name of the fault or `prefix*`: `ignore`, `notify`, `avoid`, `quarantine` or
+        /// `cordon`. Absent in a request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub fault_responses: Option<BTreeMap<String, String>> = Some(stored.health.to_wire()),
+        /// Container image for runs that name none. Empty: such runs are processes of their nodes. Absent in a request: as
+        /// before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub default_image: Option<String> = stored.default_image.clone(),
+        /// URL of the index from which a Python package must be installed, by name of the package or `prefix*`. Absent in a
+        /// request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub package_indexes: Option<BTreeMap<String, String>> = unless_default(&stored.package_indexes),
+        /// The sign-on provider and the mapping of its groups, if there is one. `PUT /v1/policy/sign-on` changes it; other
+        /// requests leave it out or repeat it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub sign_on: Option<SignOnPolicy> = None,
+        /// Defaults of runs. Absent in a request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub runs: Option<RunPolicy> = unless_default(&stored.runs),
+        /// Time zone of days and months for costs, budgets and prices, such as `Europe/Berlin`. Absent in a response: UTC.
+        /// Absent in a request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub time_zone: Option<String> = unless_default(&stored.time_zone.name),
+        /// Discounts, cost centres and shared cost. Absent in a request: as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub finance: Option<FinancePolicy> = unless_default(&stored.finance),
+    }
+    stored {
+        /// How long a run waits after a failure before it is tried again.
+        #[serde(default)]
+        pub retry: RetryPolicy = RetryPolicy {
+            first_wait_ms: wire.retry_wait_ms,
+            longest_wait_ms: wire.retry_wait_longest_ms,
+        },
+        /// Names of priorities, and who may use each; with none, every priority is everybody's.
+        #[serde(default = "PriorityClass::standard")]
+        pub priority_classes: BTreeMap<String, PriorityClass> = match wire.priority_classes {
+            Some(classes) => classes
+                .into_iter()
+                .map(|(name, class)| PriorityClass::from_wire(class).map(|class| (name, class)))
+                .collect::<Result<_, _>>()?,
+            None => before.priority_classes.clone(),
+        },
+        /// What happens to a run whose devices idle.
+        #[serde(default)]
+        pub idle: IdlePolicy = IdlePolicy {
+            below_percent: wire.idle_below_percent,
+            warn_after_ms: wire.idle_warn_after_ms,
+            stop_after_ms: wire.idle_stop_after_ms,
+            longest_justification_ms: wire.longest_justification_ms,
+        },
+        /// What deployments are made with, and what bounds them.
+        #[serde(default)]
+        pub serving: ServingPolicy = match wire.serving {
+            Some(serving) => serving.images.values().try_for_each(|image| check_image(image)).and(Ok(serving))?,
+            None => before.serving.clone(),
+        },
+        /// What is done about devices and nodes that are not fit.
+        #[serde(default)]
+        pub health: HealthPolicy = match wire.fault_responses {
+            Some(responses) => HealthPolicy::from_wire(responses, &before.health)?,
+            None => before.health.clone(),
+        },
+        /// Container image of runs that name none; absent: they are processes of their nodes. What serves a model has its
+        /// own by `serving`, or none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub default_image: Option<String> = match wire.default_image {
+            Some(image) if image.is_empty() => None,
+            Some(image) => check_image(&image).and(Ok(Some(image)))?,
+            None => before.default_image.clone(),
+        },
+        /// Name of a Python package, or `prefix*`, to the URL of the index from which alone runs install it.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub package_indexes: BTreeMap<String, String> =
+            wire.package_indexes.unwrap_or_else(|| before.package_indexes.clone()),
+        /// What runs are given that do not ask for it themselves.
+        #[serde(default, skip_serializing_if = "RunPolicy::is_default")]
+        pub runs: RunPolicy = wire.runs.unwrap_or_else(|| before.runs.clone()),
+        /// Time zone of days and months, for costs, budgets and prices.
+        #[serde(default, skip_serializing_if = "Zone::is_utc")]
+        pub time_zone: Zone = match wire.time_zone {
+            Some(name) => find_zone(&name)?,
+            None => before.time_zone.clone(),
+        },
+        /// Discounts, cost centres and shared cost.
+        #[serde(default, skip_serializing_if = "FinancePolicy::is_default")]
+        pub finance: FinancePolicy = wire.finance.unwrap_or_else(|| before.finance.clone()),
+    }
+}
+
+/// Omits an unused setting, because clients of earlier releases reject fields that they do not know.
+fn unless_default<T: Clone + Default + PartialEq>(setting: &T) -> Option<T> {
+    (*setting != T::default()).then(|| setting.clone())
+}
+
+fn default_retry_wait_ms() -> u64 {
+    RetryPolicy::default().first_wait_ms
+}
+
+fn default_max_retry_wait_ms() -> u64 {
+    RetryPolicy::default().longest_wait_ms
+}
+
+/// Rule for the values of a required cost tag.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TagRule {
+    /// Allowed values. Empty: any value.
+    #[serde(default)]
+    pub allowed: Vec<String>,
+}
+
+/// What a missing cost tag does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TagMode {
+    /// Nothing.
+    Off,
+    /// A warning on the submit.
+    Warn,
+    /// A refusal.
+    Enforce,
+}
+
+impl TagMode {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Warn => "warn",
+            Self::Enforce => "enforce",
+        }
+    }
+
+    fn from_wire(text: &str) -> Result<Self, InvalidValue> {
+        let mut modes = [Self::Off, Self::Warn, Self::Enforce].into_iter();
+        modes.find(|mode| mode.as_str() == text).ok_or_else(|| {
+            InvalidValue::new(format!("tag mode {text:?} is not known"))
+                .allowed("off, warn, enforce")
+        })
+    }
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            version: 1,
+            required_tags: BTreeMap::from([("team".to_owned(), Vec::new())]),
+            tag_mode: TagMode::Enforce,
+            gpu_memory_caps_mib: BTreeMap::new(),
+            gpu_memory_cap_sums_mib: BTreeMap::new(),
+            gpu_memory_reserve_mib: FIRST_GPU_MEMORY_RESERVE_MIB,
+            // List prices of on-demand cloud GPUs, so that a first cost report has an order of
+            // magnitude that finance recognises; every platform sets its own.
+            gpu_hour_price_micro: BTreeMap::from([
+                ("A100-80G".to_owned(), 2_500_000),
+                ("A100-40G".to_owned(), 1_800_000),
+                ("H100-80G".to_owned(), 4_000_000),
+                ("H200-141G".to_owned(), 5_000_000),
+                ("L4-24G".to_owned(), 700_000),
+                ("T4-16G".to_owned(), 400_000),
+                ("V100-16G".to_owned(), 900_000),
+            ]),
+            default_gpu_hour_price_micro: 1_000_000,
+            scheduled_prices: Vec::new(),
+            currency: "USD".to_owned(),
+            minimum_run_ms: Self::default_minimum_run_ms(),
+            fair_share_half_life_ms: Self::default_fair_share_half_life_ms(),
+            reservation_after_ms: Self::default_reservation_after_ms(),
+            retry: RetryPolicy::default(),
+            priority_classes: PriorityClass::standard(),
+            idle: IdlePolicy::default(),
+            serving: ServingPolicy::default(),
+            health: HealthPolicy::default(),
+            default_image: None,
+            package_indexes: BTreeMap::new(),
+            runs: RunPolicy::default(),
+            time_zone: Zone::default(),
+            finance: FinancePolicy::default(),
+        }
+    }
+}
+
+impl Policy {
+    /// Half of the minute within which an owner has its quota back: long enough to load a model and
+    /// save something, short enough to keep the promise.
+    fn default_minimum_run_ms() -> u64 {
+        30_000
+    }
+
+    /// Five minutes: what is short passes without harm, and nobody large waits for longer than that
+    /// beyond what runs before it.
+    fn default_reservation_after_ms() -> u64 {
+        300_000
+    }
+
+    /// A day: whoever used much yesterday goes second today, and is forgiven within the week.
+    fn default_fair_share_half_life_ms() -> u64 {
+        24 * 3_600 * 1000
+    }
+
+    /// List price for each GPU-hour of a device model.
+    pub fn price_per_gpu_hour_micro(&self, device_model: &str) -> u64 {
+        self.gpu_hour_price_micro
+            .get(device_model)
+            .copied()
+            .unwrap_or(self.default_gpu_hour_price_micro)
+    }
+
+    /// The demand of each member of a resolved spec, under the caps and the reserve in force now: a
+    /// device that joined, or a cap that was lowered, after the run was admitted gives it no more (I13).
+    pub fn demand(&self, spec: &WorkloadSpec) -> MemberDemand {
+        let demand = spec.demand();
+        let is_shared = demand.share_milli < WHOLE_DEVICE_MILLI;
+        MemberDemand {
+            gpu_memory_reserve_mib: if is_shared {
+                self.gpu_memory_reserve_mib
+            } else {
+                0
+            },
+            gpu_memory_ceiling_mib: spec
+                .model
+                .as_ref()
+                .and_then(|model| self.gpu_memory_cap_mib(model)),
+            ..demand
+        }
+    }
+
+    /// The most device memory a model may be given: its own line, else the longest `prefix*`.
+    pub fn gpu_memory_cap_mib(&self, model: &str) -> Option<u64> {
+        self.gpu_memory_caps_mib.get(model).copied().or_else(|| {
+            self.gpu_memory_caps_mib
+                .iter()
+                .filter_map(|(pattern, cap)| Some((pattern.strip_suffix('*')?, cap)))
+                .filter(|(prefix, _)| model.starts_with(prefix))
+                .max_by_key(|(prefix, _)| prefix.len())
+                .map(|(_, cap)| *cap)
+        })
+    }
+
+    /// What a run with this discount pays for each GPU-hour of a device model.
+    pub fn charged_price_micro(&self, device_model: &str, discount_percent: u32) -> u64 {
+        discounted_micro(
+            self.price_per_gpu_hour_micro(device_model),
+            discount_percent,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_pattern_caps_a_model() {
+        let policy = Policy {
+            gpu_memory_caps_mib: BTreeMap::from([
+                ("bert*".to_owned(), 20_000),
+                ("bert-large*".to_owned(), 40_000),
+                ("bert-tiny".to_owned(), 1_000),
+            ]),
+            ..Policy::default()
+        };
+        assert_eq!(policy.gpu_memory_cap_mib("bert-base"), Some(20_000));
+        assert_eq!(policy.gpu_memory_cap_mib("bert-large-2"), Some(40_000));
+        assert_eq!(policy.gpu_memory_cap_mib("bert-tiny"), Some(1_000));
+        assert_eq!(policy.gpu_memory_cap_mib("gpt"), None);
+    }
+
+    #[test]
+    fn a_policy_without_a_default_image_is_stored_as_it_was_before_there_was_one() {
+        let is_named = |stored: &[u8]| {
+            let name = b"default_image";
+            stored.windows(name.len()).any(|part| part == name)
+        };
+        let mut policy = Policy::default();
+        for image in [None, Some("python:3.12".to_owned())] {
+            policy.default_image = image;
+            let stored = rmp_serde::to_vec_named(&policy).unwrap();
+            assert_eq!(is_named(&stored), policy.default_image.is_some());
+            assert_eq!(rmp_serde::from_slice::<Policy>(&stored).unwrap(), policy);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Settings of single sign-on through an OpenID Connect provider.
+
+use crate::dual::dual_struct;
+use crate::{Role, TenantName};
+use std::collections::BTreeSet;
+
+dual_struct! {
+    /// The sign-on provider, and what its groups mean on the platform.
+    pub struct SignOnPolicy = from(stored);
+
+    /// The provider, and what its groups mean on the platform.
+    #[derive(Eq, Default)]
+    pub struct SignOnSettings = from_wire(wire);
+
+    shared {
+        /// Issuer URL of the provider.
+        pub issuer: String,
+        /// Client id of the platform at the provider.
+        pub client_id: String,
+        /// Address at which browsers reach the platform. The redirect URL is this with `/v1/sign-on/callback`.
+        pub public_url: String,
+        /// Scopes besides `openid`. Empty in a request: those of `profile`, `email`, `groups` and `offline_access` that the
+        /// provider offers.
+        pub scopes: Vec<String>,
+        /// The `prompt` parameter of logins in a browser. Empty: none.
+        pub prompt: String,
+        /// Claim from which a new account gets its user name.
+        pub user_claim: String,
+        /// Claim that lists the groups of a person.
+        pub groups_claim: String,
+        /// How long a token is valid after the provider has last confirmed its owner.
+        pub token_life_ms: u64,
+    }
+    wire {
+        /// Mapping of groups. Of a person's groups the one with the highest role counts, and the first among equals.
+        pub groups: Vec<GroupMapping> = stored.groups.iter().map(Into::into).collect(),
+    }
+    stored {
+        /// The mapping of groups to tenants and roles.
+        pub groups: Vec<GroupRule> = wire.groups.into_iter().map(GroupRule::from_wire).collect::<Result<_, _>>()?,
+    }
+}
+
+impl SignOnSettings {
+    /// The rule for a person in these groups: the one with the highest role, and the first among equals.
+    pub fn rule_for(&self, groups: &BTreeSet<String>) -> Option<&GroupRule> {
+        // `max_by_key` returns the last among equals.
+        let matching = self.groups.iter().rev();
+        let matching = matching.filter(|rule| groups.contains(&rule.group));
+        matching.max_by_key(|rule| rule.role)
+    }
+}
+
+const GROUP_ROLES: &str = "viewer, member, tenant-admin, platform-admin";
+
+dual_struct! {
+    /// Tenant and role of the members of a group.
+    pub struct GroupMapping = from(stored);
+
+    /// The tenant and role of the members of one group.
+    #[derive(Eq)]
+    pub struct GroupRule = from_wire(wire), check Role::from_wire(&wire.role, GROUP_ROLES);
+
+    shared {
+        /// The group, exactly as the provider names it.
+        pub group: String,
+    }
+    wire {
+        /// Tenant of its members.
+        pub tenant: String = stored.tenant.to_string(),
+        /// `viewer`, `member`, `tenant-admin` or `platform-admin`.
+        pub role: String = stored.role.as_str().to_owned(),
+    }
+    stored {
+        /// Tenant of its members.
+        pub tenant: TenantName = wire.tenant.parse()?,
+        /// Role of its members.
+        pub role: Role = Role::from_wire(&wire.role, GROUP_ROLES)?,
+    }
+}
