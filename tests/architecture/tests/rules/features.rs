@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 /// Each third-party crate that this argument selects, with its enabled features.
 fn resolved(selection: &str) -> BTreeSet<String> {
-    let arguments = format!("tree --frozen --prefix=none --format={{p}}:{{f}} {selection}");
+    // Without a target, `cargo tree` merges the host and target builds of a crate and shows the dependencies of only one.
+    let arguments =
+        format!("tree --frozen --target=host-tuple --prefix=none --format={{p}}:{{f}} {selection}");
     let tree = run(env!("CARGO"), &arguments);
     let third_party = tree.lines().filter(|line| !line.contains(" (/"));
     third_party
