@@ -45,6 +45,7 @@ CASES = {
     "damaged-sequence": ({FIRST: tags(1, 400), SECOND: tags(3, 1 << 40)}, "tags lost tags"),
     "too-long": ({FIRST: record(1, "tags", x="x" * (5 << 20)) + tags(2)}, "lost tags"),
     "conflict": ({FIRST: tags(1, 2, 3), "watermark": "2"}, "tags tags tags"),
+    "corrupt-watermark": ({FIRST: tags(1, 2), "watermark": "9"}, "tags tags"),
     "no-watermark": ({SECOND: tags(3, 4), "closed": ""}, "lost tags tags"),
     "artifact": ({FIRST: record(1, "artifact", **file("a")), spooled("a"): "a"}, "artifact"),
     "model": ({FIRST: record(1, "model", name="m", files=[file("b")]), spooled("b"): "b"}, "model"),

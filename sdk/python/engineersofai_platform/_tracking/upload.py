@@ -6,6 +6,7 @@ so any process can resume the upload.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -48,9 +49,16 @@ class Uploader:
     def _load_watermark(self) -> int:
         try:
             with open(os.path.join(self.folder, "watermark"), encoding="ascii") as file:
-                return int(file.read().strip() or 0)
+                stored = int(file.read().strip() or 0)
         except (OSError, ValueError):
             return 0
+        # A watermark beyond the journal's end is corrupt. Trusting it would skip records, and resending is harmless.
+        for number in reversed(self.segments()):
+            with contextlib.suppress(OSError), open(os.path.join(self.folder, f"{number:08d}.ndjson"), "rb") as segment:
+                segment.seek(max(0, os.fstat(segment.fileno()).st_size - BATCH_BYTES))
+                for last, _ in filter(None, map(parse, reversed(segment.readlines()))):
+                    return stored if stored <= last else 0
+        return stored
 
     def segments(self) -> list[int]:
         """Returns the numbers of the existing segment files, sorted."""
