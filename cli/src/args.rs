@@ -222,7 +222,7 @@ pub enum Command {
     #[command(subcommand)]
     Tokens(Tokens),
     /// Configure single sign-on (OpenID Connect)
-    #[command(subcommand)]
+    #[command(subcommand, name = "sso", alias = "sign-on")]
     SignOn(SignOn),
 
     /// Print a shell completion script

@@ -29,6 +29,9 @@ pub fn main(version: &'static str) -> ExitCode {
     };
     let note = |cause| friction::note(friction::command_name(&Cli::command(), &arguments), cause);
     let mut definition = args::definition().version(version);
+    if arguments.iter().any(|argument| argument == "--help") {
+        definition = overview::with_flag_aliases(definition);
+    }
     let parsed = definition
         .try_get_matches_from_mut(&arguments)
         .and_then(|mut matches| {

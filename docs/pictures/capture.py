@@ -118,7 +118,7 @@ def train(cluster: Cluster) -> dict[str, tuple[str, str, int]]:
     def submit(team: str, arguments: str) -> str:
         return cluster.run(f"run --detach --quiet --env OMP_NUM_THREADS=1 {arguments}", team)
 
-    grid = "--sweep lr=0.0003,0.001,0.01 --sweep hidden=16,64 --at-most 2"
+    grid = "--sweep lr=0.0003,0.001,0.01 --sweep hidden=16,64 --max-concurrent 2"
     sweep = submit("vision", f"--name digits-sweep {grid} train.py --lr {{lr}} --hidden {{hidden}}")
     cluster.run(f"runs wait {sweep}")
     best = submit("vision", "--name digits train.py --lr 0.01 --register digits-classifier")

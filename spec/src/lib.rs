@@ -13,6 +13,7 @@ mod ids;
 pub mod number;
 mod policy;
 mod records;
+pub mod renamed_fields;
 pub mod runs;
 mod team_calendar;
 mod time;

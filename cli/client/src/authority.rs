@@ -8,7 +8,7 @@ use platform_transport::{call, connector, joining_config};
 /// The certificate of the authority that a person knows by its fingerprint, from the first coordinator that answers and
 /// proves to be certified by it.
 pub async fn fetch_authority(urls: &str, fingerprint: &str) -> Result<String, Failure> {
-    let mut failed = Failure::usage(format!("--authority is for a cluster, and {urls} is none"))
+    let mut failed = Failure::usage(format!("--ca-fingerprint is for a cluster, and {urls} is none"))
         .allowed("https://HOST:PORT");
     for address in urls
         .split(',')

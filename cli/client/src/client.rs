@@ -533,7 +533,7 @@ fn check_url(url: &str, has_authority: bool) -> Result<http::Uri, Failure> {
         Some("https") if has_authority => true,
         Some("https") => {
             return Err(wrong("the cluster's authority is not known here").hint(format!(
-                "platform login --url {url} --authority FINGERPRINT, as `platform cluster status` prints it"
+                "platform login --url {url} --ca-fingerprint FINGERPRINT, as `platform cluster status` prints it"
             )));
         }
         _ => return Err(wrong("it does not start with http:// or https://")),

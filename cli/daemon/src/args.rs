@@ -336,7 +336,7 @@ pub struct Gateway {
     pub listen: SocketAddr,
     /// SHA-256 of the cluster's authority, as `platform cluster status` prints it [default: the one that `platform
     /// login` was told here]
-    #[arg(long, value_name = "FINGERPRINT")]
+    #[arg(long = "ca-fingerprint", alias = "authority", value_name = "FINGERPRINT")]
     pub authority: Option<String>,
     /// Where people reach it, as https://models.internal [default: the address that it listens on]
     #[arg(long, value_name = "URL")]
@@ -351,7 +351,7 @@ pub struct Gateway {
     #[arg(long, value_name = "N")]
     pub requests_per_second: Option<std::num::NonZeroU32>,
     /// After the stop signal, serve on for so long: whoever spreads requests over gateways sees it leave
-    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+    #[arg(long = "shutdown-delay", alias = "linger", value_name = "TIME", value_parser = parse::duration)]
     pub linger: Option<Duration>,
     /// How to log.
     #[command(flatten)]

@@ -115,7 +115,9 @@ fn table(service: &str, text: &str) -> Result<Table, Failure> {
         Failure::usage(error.to_string().trim_end().to_owned())
     })?;
     let command = command(service);
-    let known: Vec<String> = keys(&command).map(key).collect();
+    let aliases = keys(&command).filter_map(Arg::get_aliases).flatten();
+    let aliases = aliases.map(|alias| alias.replace('-', "_"));
+    let known: Vec<String> = keys(&command).map(key).chain(aliases).collect();
     if let Some(name) = table.keys().find(|name| !known.contains(name)) {
         let failure = Failure::usage(format!("`platform {service}` has no setting `{name}`"));
         return Err(failure.allowed(known.join(", ")));

@@ -1,4 +1,4 @@
-//! The grouped command list of `platform --help`. Clap can list subcommands only under a single heading.
+//! The grouped command list and the aliases in `--help`. Clap can list subcommands only under a single heading.
 
 #[cfg(test)]
 mod tests;
@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Serve", &["models", "deploy", "deployments", "predict", "label", "alerts", "approvals"]),
     ("Costs", &["cost", "budgets", "quotas", "adoption"]),
     ("Administration", &[
-        "tenants", "invite", "tokens", "sign-on", "people", "policy", "notifications", "audit", "decisions", "simulate",
+        "tenants", "invite", "tokens", "sso", "people", "policy", "notifications", "audit", "decisions", "simulate",
         "friction", "calendar",
     ]),
     ("Servers", &["nodes", "pools", "cluster", "coordinator", "agent", "gateway"]),
@@ -40,9 +40,39 @@ pub fn with_groups(root: Command) -> Command {
             list += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
         }
     }
+    list += &format!("\n{header}Aliases{header:#}\n");
+    for command in root.get_subcommands() {
+        for alias in command.get_aliases() {
+            list += &format!("  {alias:width$}  Same as {}\n", command.get_name());
+        }
+    }
     let template = format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{list}\n\
          {header}Global options:{header:#}\n{{options}}{{after-help}}"
     );
     root.help_template(template)
+}
+
+/// Lists the aliases of flags at the end of each `--help`, for readers of old scripts and for the compatibility check.
+pub fn with_flag_aliases(mut command: Command) -> Command {
+    let mut list = String::new();
+    for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
+        let (Some(name), Some([value])) = (flag.get_long(), flag.get_value_names()) else {
+            continue;
+        };
+        let help = flag.get_help().cloned().unwrap_or_default().to_string();
+        let default = match flag.get_default_values() {
+            [default] => &format!(" [default: {}]", default.to_string_lossy()),
+            _ => help.find(" [default: ").map_or("", |at| &help[at..]),
+        };
+        for alias in flag.get_aliases().unwrap_or_default() {
+            list += &format!("\n      --{alias} <{value}>\n          Same as --{name}{default}");
+        }
+    }
+    if !list.is_empty() {
+        let after = command.get_after_long_help().or(command.get_after_help());
+        let after = after.map_or(String::new(), |text| format!("{}\n\n", text.ansi()));
+        command = command.after_long_help(format!("{after}Aliases:{list}"));
+    }
+    command.mut_subcommands(with_flag_aliases)
 }

@@ -1,4 +1,5 @@
 //! Tests that need the definition of every command.
 
+mod aliases;
 mod help;
 pub mod hints;

@@ -36,19 +36,20 @@ def sweep(
     *,
     samples: Optional[int] = None,
     seed: Optional[int] = None,
-    at_most: Optional[int] = None,
+    max_concurrent: Optional[int] = None,
     priority: Union[int, str, None] = None,
     pool: Union[str, Sequence[str], None] = None,
     tags: Optional[Mapping[str, str]] = None,
     folder: Union[str, os.PathLike[str]] = ".",
     options: Sequence[str] = (),
+    at_most: Optional[int] = None,  # The released name of `max_concurrent`.
 ) -> str:
     """Starts a run for each combination of parameters, and returns the id of the run array.
 
-        platform.sweep(["train.py", "--lr", "{lr}"], {"lr": [0.1, 0.01], "depth": range(2, 7)}, at_most=4)
+        platform.sweep(["train.py", "--lr", "{lr}"], {"lr": [0.1, 0.01], "depth": range(2, 7)}, max_concurrent=4)
 
     A parameter is a list of values, or a string in the syntax of `platform run --sweep`: `"2..6"`, or with `samples`
-    also `"0.0001..0.1:log"`. `samples` draws that many random combinations, reproducibly with `seed`. `at_most` limits
+    also `"0.0001..0.1:log"`. `samples` draws that many random combinations, reproducibly with `seed`. `max_concurrent` limits
     concurrent runs. `priority` is a class such as `"high"`, or a number. `pool` is one pool or a list; each run starts
     in the first with capacity. `options` are further flags of `platform run`. Raises PlatformError if the platform
     rejects the sweep.
@@ -71,8 +72,10 @@ def sweep(
         arguments += ["--priority", str(priority)]
     if pool is not None:
         arguments += ["--pool", pool if isinstance(pool, str) else ",".join(pool)]
-    if at_most is not None:
-        arguments += ["--at-most", str(at_most)]
+    max_concurrent = at_most if max_concurrent is None else max_concurrent
+    if max_concurrent is not None:
+        # Every version of the command line knows this name of the flag.
+        arguments += ["--at-most", str(max_concurrent)]
     for key, value in (tags or {}).items():
         arguments += ["--tag", f"{key}={value}"]
     if isinstance(command, str) or not command:

@@ -129,7 +129,7 @@ dual_struct! {
         /// request: as before.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub package_indexes: Option<BTreeMap<String, String>> = unless_default(&stored.package_indexes),
-        /// The sign-on provider and the mapping of its groups, if there is one. `PUT /v1/policy/sign-on` changes it; other
+        /// The sign-on provider and the mapping of its groups, if there is one. `PUT /v1/policy/sso` changes it; other
         /// requests leave it out or repeat it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub sign_on: Option<SignOnPolicy> = None,

@@ -1,4 +1,4 @@
-//! `platform sign-on`: the provider, the mapping of its groups, and the accounts of the people who use it.
+//! `platform sso`: the provider, the mapping of its groups, and the accounts of the people who use it.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, parse};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 const DEFAULT_TOKEN_LIFE_MS: u64 = 3_600 * 1000;
 
-/// `platform sign-on`.
+/// `platform sso`.
 #[derive(Debug, Subcommand)]
 pub enum SignOn {
     /// Show the identity provider and the group mapping
@@ -20,9 +20,9 @@ pub enum SignOn {
     /// Update the provider or mapping; omitted settings stay unchanged
     #[command(after_help = "\
 Examples:
-  platform sign-on set --issuer https://id.example --client-id platform \\
+  platform sso set --issuer https://id.example --client-id platform \\
       --client-secret-file secret.txt --group ml-nlp=nlp
-  platform sign-on set --group ml-platform=default:platform-admin \\
+  platform sso set --group ml-platform=default:platform-admin \\
       --no-group interns --dry-run")]
     Set(Box<Set>),
     /// Turn single sign-on off and revoke the access of all its users
@@ -63,7 +63,7 @@ pub struct Care {
     yes: bool,
 }
 
-/// `platform sign-on set`.
+/// `platform sso set`.
 #[derive(Debug, Args)]
 pub struct Set {
     /// Issuer URL of the OpenID Connect provider
@@ -88,7 +88,7 @@ pub struct Set {
     #[arg(long = "no-group", value_name = "GROUP")]
     no_groups: Vec<String>,
     /// Longest time for which a person who has left keeps access [default: 1h]
-    #[arg(long = "token-life", value_name = "TIME", value_parser = parse::duration_ms)]
+    #[arg(long = "token-ttl", alias = "token-life", value_name = "TIME", value_parser = parse::duration_ms)]
     token_life_ms: Option<u64>,
     /// Scopes besides openid [default: those of profile,email,groups,offline_access that the provider offers]
     #[arg(long, value_name = "SCOPE,...", value_delimiter = ',')]
@@ -164,7 +164,7 @@ impl Set {
             let place = policy.groups.iter().position(|one| one.group == *group);
             policy.groups.remove(place.ok_or_else(|| {
                 Failure::not_found(format!("group {group:?} is not mapped"))
-                    .hint("see the mapping with: platform sign-on show")
+                    .hint("see the mapping with: platform sso show")
             })?);
         }
         for new in &self.groups {

@@ -52,7 +52,7 @@ pub struct Exec {
     #[arg(value_name = "RUN", value_parser = parse::run_id)]
     pub run: String,
     /// Which member of the gang
-    #[arg(long, value_name = "RANK", default_value_t = 0)]
+    #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
     pub member: u32,
     /// What to start [default: a shell]
     #[arg(value_name = "COMMAND", last = true)]
@@ -182,7 +182,7 @@ pub struct PortForward {
     #[arg(long, value_name = "PORT")]
     pub local: Option<u16>,
     /// Which member of the gang
-    #[arg(long, value_name = "RANK", default_value_t = 0)]
+    #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
     pub member: u32,
 }
 

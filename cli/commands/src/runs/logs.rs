@@ -34,7 +34,7 @@ pub struct Logs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub attempt: Option<u32>,
     /// Which member of the gang
-    #[arg(long, value_name = "RANK", default_value_t = 0)]
+    #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
     pub member: u32,
     /// Keep terminal escapes as the workload wrote them
     #[arg(long)]

@@ -50,7 +50,7 @@ pub enum Runs {
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
         run: String,
         /// Which member's log
-        #[arg(long, value_name = "RANK", default_value_t = 0)]
+        #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
         member: u32,
     },
     /// Cancel runs; more than one needs --yes or a confirmation

@@ -77,12 +77,12 @@ enum ServingOf {
     Image(String, Option<String>),
 }
 
-/// `most-replicas=20`.
+/// `max-replicas=20`.
 pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
     let unknown = || {
         Failure::usage(format!("`{text}` is no setting of serving")).allowed(
-            "replicas=N, most-replicas=N, gpus=N, cpu=N, memory=SIZE, least-accuracy=0.75, approval-within=24h, \
-             busy=70%, staging-sleeps-after=15m, image.FRAMEWORK=IMAGE, image.default=IMAGE",
+            "replicas=N, max-replicas=N, gpus=N, cpu=N, memory=SIZE, min-accuracy=0.75, approval-timeout=24h, \
+             busy=70%, staging-idle-timeout=15m, image.FRAMEWORK=IMAGE, image.default=IMAGE",
         )
     };
     let (key, value) = text.split_once('=').ok_or_else(unknown)?;
@@ -98,17 +98,17 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
     }
     let setting = match key.trim() {
         "replicas" => ServingOf::Replicas(count()?),
-        "most-replicas" => ServingOf::MostReplicas(count()?),
+        "max-replicas" | "most-replicas" => ServingOf::MostReplicas(count()?),
         "gpus" => ServingOf::Gpus(count()?),
         "cpu" => ServingOf::Cpu(cpus_milli(value)?),
         "memory" => ServingOf::Memory(size_mib(value)?),
-        "least-accuracy" => ServingOf::LeastAccuracy(value.trim().parse().map_err(|_| unknown())?),
-        "approval-within" => ServingOf::ApprovalWithin(duration_ms(value)?),
+        "min-accuracy" | "least-accuracy" => ServingOf::LeastAccuracy(value.trim().parse().map_err(|_| unknown())?),
+        "approval-timeout" | "approval-within" => ServingOf::ApprovalWithin(duration_ms(value)?),
         "busy" => {
             let percent = value.trim().trim_end_matches('%').trim_end();
             ServingOf::Busy(percent.parse().map_err(|_| unknown())?)
         }
-        "staging-sleeps-after" => ServingOf::StagingSleepsAfter(duration_ms(value)?),
+        "staging-idle-timeout" | "staging-sleeps-after" => ServingOf::StagingSleepsAfter(duration_ms(value)?),
         _ => return Err(unknown()),
     };
     Ok(ServingSetting(setting))

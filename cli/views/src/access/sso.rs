@@ -21,10 +21,10 @@ pub(crate) fn in_policy(policy: Option<&SignOnPolicy>) -> String {
     )
 }
 
-/// `platform sign-on show`.
+/// `platform sso show`.
 pub fn sign_on(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
     let Some(policy) = policy else {
-        return "sign-on is off; set a provider with: platform sign-on set\n".to_owned();
+        return "sign-on is off; set a provider with: platform sso set\n".to_owned();
     };
     let settings = pairs(&[
         ("issuer", plain(&policy.issuer)),
@@ -48,7 +48,7 @@ pub fn sign_on(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
     format!("{settings}\n{mapping}")
 }
 
-/// `platform sign-on accounts`.
+/// `platform sso accounts`.
 pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
     if accounts.is_empty() {
         return "nobody has signed on yet\n".to_owned();

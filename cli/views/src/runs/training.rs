@@ -153,7 +153,7 @@ pub fn first_failure(run: &RunView, tracked: &TrackedRun) -> Option<String> {
     let lines: Vec<String> = failure.message.trim_end().lines().map(plain).collect();
     let tail = lines[lines.len().saturating_sub(8)..].join("\n");
     Some(format!(
-        "{rank} on {node} (platform logs {} --member {})\n{tail}",
+        "{rank} on {node} (platform logs {} --node-rank {})\n{tail}",
         run.id, failure.member
     ))
 }

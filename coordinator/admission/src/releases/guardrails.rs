@@ -221,7 +221,7 @@ pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Refus
         policy.most_replicas
     ))
     .allowed(format!("1 to {}", policy.most_replicas))
-    .hint("no reason passes this one; an administrator changes it for everybody: platform policy set --serving most-replicas=N"))
+    .hint("no reason passes this one; an administrator changes it for everybody: platform policy set --serving max-replicas=N"))
 }
 
 /// What goes beyond the defaults, in words.
@@ -387,8 +387,8 @@ pub fn check_policy(policy: &ServingPolicy) -> Result<(), Refusal> {
         return Ok(());
     }
     Err(Refusal::invalid("these settings of serving cannot be kept").allowed(format!(
-        "replicas from 1 to most-replicas, those up to {MOST_REPLICAS}; cpu and memory above 0; least-accuracy \
-         from 0 to 1; approval-within from 1 min to 30 d; busy from 0 to {BUSIEST_PERCENT} %"
+        "replicas from 1 to max-replicas, those up to {MOST_REPLICAS}; cpu and memory above 0; min-accuracy \
+         from 0 to 1; approval-timeout from 1 min to 30 d; busy from 0 to {BUSIEST_PERCENT} %"
     )))
 }
 

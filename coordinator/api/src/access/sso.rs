@@ -57,7 +57,7 @@ fn affected(state: &State, settings: Option<&SignOnSettings>) -> Vec<AccountView
     changed.collect()
 }
 
-/// PUT /v1/policy/sign-on.
+/// PUT /v1/policy/sso.
 pub async fn set(
     Call { app, identity }: Call,
     key: IdempotencyKey,

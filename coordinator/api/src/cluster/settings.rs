@@ -333,7 +333,7 @@ pub async fn set_policy(
     });
     if request.sign_on.is_some() && sign_on.is_some_and(|now| now != request.sign_on) {
         return Err(ApiError::invalid("this request cannot change sign_on")
-            .hint("use PUT /v1/policy/sign-on, or: platform sign-on set"));
+            .hint("use PUT /v1/policy/sso, or: platform sso set"));
     }
     let policy_asked = app
         .driver

@@ -45,6 +45,22 @@ pub struct Operation {
     pub text: &'static [&'static str],
 }
 
+impl Operation {
+    /// The documented id and path, if they differ from the released ones. Our own clients keep calling the released
+    /// path, which older coordinators know.
+    pub fn renamed(&self) -> Option<(&'static str, &'static str)> {
+        Some(match self.path {
+            "/v1/runs/{run}/enter" => ("exec_in_run", "/v1/runs/{run}/exec"),
+            "/v1/policy/sign-on" => ("set_sso", "/v1/policy/sso"),
+            "/v1/sign-on" => ("show_sso", "/v1/sso"),
+            "/v1/sign-on/start" => ("start_sso", "/v1/sso/start"),
+            "/v1/sign-on/logins" => ("begin_sso_login", "/v1/sso/logins"),
+            "/v1/sign-on/tokens" => ("complete_sso_login", "/v1/sso/tokens"),
+            _ => return None,
+        })
+    }
+}
+
 /// Adds what a handler takes and returns to the types of a document.
 pub type Describe = fn(&mut Types<'_>);
 
@@ -62,7 +78,11 @@ impl Routes {
     where
         H: Handler<T, App> + Described<D>,
     {
-        self.router = self.router.route(operation.path, on(method, handler));
+        let handler = on(method, handler);
+        if let Some((_, path)) = operation.renamed() {
+            self.router = self.router.route(path, handler.clone());
+        }
+        self.router = self.router.route(operation.path, handler);
         self.operations.push((operation, H::describe));
         self
     }

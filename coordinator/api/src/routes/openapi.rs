@@ -4,6 +4,7 @@
 use super::builder::{Access, Describe, Operation};
 use crate::server::schema::Types;
 use platform_proto::http::ErrorBody;
+use platform_spec::renamed_fields::RENAMED_FIELDS;
 use platform_spec::{Exception, Role};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
@@ -32,7 +33,7 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
         settings.meta_schema = None;
     });
     let mut schemas = settings.into_generator();
-    let mut paths = Map::new();
+    let mut paths = json!({});
     let mut subjects: Vec<Value> = Vec::new();
     for (operation, describe) in operations {
         let mut types = Types {
@@ -47,12 +48,20 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
         if !subjects.contains(&subject) {
             subjects.push(subject);
         }
-        let methods = paths.entry(operation.path).or_insert_with(|| json!({}));
-        methods[operation.method.to_lowercase()] = described(&operation, types);
+        let method = operation.method.to_lowercase();
+        let mut released = described(&operation, types);
+        if let Some((id, path)) = operation.renamed() {
+            paths[path][&method] = released.clone();
+            paths[path][&method]["operationId"] = json!(id);
+            released["deprecated"] = json!(true);
+        }
+        paths[operation.path][&method] = released;
     }
     let error = schemas.subschema_for::<ErrorBody>();
+    let mut schemas = schemas.take_definitions(true);
+    schemas.values_mut().for_each(add_standard_names);
     let mut components = json!({
-        "schemas": schemas.take_definitions(true),
+        "schemas": schemas,
         "responses": {"Error": {
             "description": "The request was refused or has failed.",
             "content": {"application/json": {"schema": error}},
@@ -62,7 +71,6 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
             "certificate": {"type": "mutualTLS", "description": "The certificate of a coordinator or an agent."},
         },
     });
-    let mut paths = Value::Object(paths);
     join_lines(&mut components);
     join_lines(&mut paths);
     json!({
@@ -72,6 +80,16 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
         "paths": paths,
         "components": components,
     })
+}
+
+/// Describes each renamed field under its standard name too, and marks the released name as deprecated.
+fn add_standard_names(schema: &mut Value) {
+    for (released, standard) in RENAMED_FIELDS {
+        if let Some(field) = schema["properties"].get(released).cloned() {
+            schema["properties"][standard] = field;
+            schema["properties"][released]["deprecated"] = json!(true);
+        }
+    }
 }
 
 fn described(operation: &Operation, types: Types<'_>) -> Value {

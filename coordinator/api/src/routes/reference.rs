@@ -37,7 +37,8 @@ pub fn reference() -> String {
         let mut parameters = String::new();
         let mut used = BTreeSet::new();
         for (operation, _) in table::all().filter(|(one, _)| one.subject == subject) {
-            let name = format!("{} {}", operation.method, operation.path);
+            let path = operation.renamed().map_or(operation.path, |(_, path)| path);
+            let name = format!("{} {path}", operation.method);
             let described = &document["paths"][operation.path][operation.method.to_lowercase()];
             let body = content(&described["requestBody"]);
             let response = content(&described["responses"]["200"]);
@@ -100,7 +101,8 @@ fn add_types(
         let required = schema["required"].as_array();
         // Responses may have fields that are not known yet, and their defaults are those of older servers.
         let is_request = schema["additionalProperties"] == false;
-        for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
+        let fields = schema["properties"].as_object().into_iter().flatten();
+        for (field, schema) in fields.filter(|(_, schema)| schema["deprecated"] != true) {
             let is_required = required.is_some_and(|names| names.iter().any(|name| name == field));
             let mut meaning = text(&schema["description"]).to_owned();
             if is_request {

@@ -62,6 +62,9 @@ async fn beside<T: Send + 'static>(
     let outlook = tokio::task::spawn_blocking(look)
         .await
         .map_err(|_| ApiError::unavailable("the look ahead did not end well"))?;
-    metrics::histogram!("coordinator_outlook_seconds").record(started.elapsed().as_secs_f64());
+    let seconds = started.elapsed().as_secs_f64();
+    metrics::histogram!("coordinator_start_estimate_seconds").record(seconds);
+    // The released name, which dashboards may use.
+    metrics::histogram!("coordinator_outlook_seconds").record(seconds);
     Ok(outlook)
 }

@@ -65,7 +65,7 @@ fn is_session(request: &Request) -> bool {
 /// Whether somebody goes into a run, or an agent leads them in.
 fn is_visit(request: &Request) -> bool {
     let path = request.uri().path();
-    path.starts_with("/v1/runs/") && path.ends_with("/enter")
+    path.starts_with("/v1/runs/") && (path.ends_with("/exec") || path.ends_with("/enter"))
         || is_grpc(request.headers()) && path.ends_with("/Visit")
 }
 

@@ -66,7 +66,7 @@ impl State {
     pub fn account(&self, user: &UserName) -> Result<&Account, Refusal> {
         self.directory.accounts.get(user).ok_or_else(|| {
             Refusal::new(RefusalKind::NotFound, format!("{user} has never signed on"))
-                .hint("see who has with: platform sign-on accounts")
+                .hint("see who has with: platform sso accounts")
         })
     }
 
@@ -74,7 +74,7 @@ impl State {
     pub fn sign_on_settings(&self) -> Result<&SignOnSettings, Refusal> {
         self.directory.settings.as_ref().ok_or_else(|| {
             conflict("this platform has no sign-on provider".to_owned())
-                .hint("a platform administrator sets one with: platform sign-on set")
+                .hint("a platform administrator sets one with: platform sso set")
         })
     }
 
@@ -151,7 +151,7 @@ impl State {
     pub fn check_sign_on(&self, change: &SetSignOn) -> Result<(), Refusal> {
         ensure(change.policy_version == self.policy.version, || {
             conflict(format!("the policy is at version {}", self.policy.version))
-                .hint("look again with: platform sign-on show")
+                .hint("look again with: platform sso show")
         })?;
         let Some(settings) = &change.settings else {
             return Ok(());
@@ -213,7 +213,7 @@ impl State {
             return Ok(user.clone());
         }
         let hint = format!(
-            "a platform administrator can assign a name to your subject {subject:?}: platform sign-on link USER SUBJECT"
+            "a platform administrator can assign a name to your subject {subject:?}: platform sso link USER SUBJECT"
         );
         let user = UserName::new(suggested).map_err(|error| {
             Refusal::refused(error.to_string())
@@ -241,7 +241,7 @@ impl State {
                 "none of your groups gives access to the platform; the provider's claim {:?} lists {groups:?}",
                 settings.groups_claim
             ))
-            .hint("ask a platform administrator to map one: platform sign-on set --group GROUP=TENANT:ROLE")
+            .hint("ask a platform administrator to map one: platform sso set --group GROUP=TENANT:ROLE")
         })?;
         let user = self.name_for(&profile.subject, &login.suggested_name)?;
         self.directory.links.remove(&user);

@@ -77,7 +77,7 @@ impl SignOnClient {
         let client_secret = state.sealed_client_secret().map(|sealed| {
             self.open(settings, Sealed::ClientSecret, sealed).ok_or_else(|| {
                 Refusal::refused("the client secret was sealed by another cluster")
-                    .hint("a platform administrator sets it again: platform sign-on set --client-secret-file FILE")
+                    .hint("a platform administrator sets it again: platform sso set --client-secret-file FILE")
             })
         });
         let registration = Registration {

@@ -20,19 +20,20 @@ def step(
     *,
     cache: bool = True,
     by_name: Iterable[str] = (),
-    at_most: Optional[int] = None,
+    max_concurrent: Optional[int] = None,
+    at_most: Optional[int] = None,  # The released name of `max_concurrent`.
     **resources: Any,
 ) -> Any:
     """Makes a function a step of pipelines: `@step`, or `@step(gpus=1, retries=2)`.
 
     Resources are `gpus`, `gpu_memory`, `gpu_model`, `cpus`, `memory`, `shm_size`, `pool`, `image`, `requirements`,
     `time_limit`, `retries` and `tags`. With `cache=False` it runs every time. Arguments in `by_name` are not read even
-    if they name a file or URL. `at_most` limits the concurrent runs of one `map`.
+    if they name a file or URL. `max_concurrent` limits the concurrent runs of one `map`.
     """
     requested = options.resources(resources)
 
     def declare(function: Callable[..., Any]) -> Step:
-        return Step(function, requested, cache, by_name, at_most)
+        return Step(function, requested, cache, by_name, at_most if max_concurrent is None else max_concurrent)
 
     return declare if function is None else declare(function)
 

@@ -83,7 +83,7 @@ def resources(requested: Mapping[str, Any]) -> dict[str, Any]:
     options: dict[str, Any] = {}
     for name, value in requested.items():
         if name not in _FIELDS:
-            allowed = ", ".join([*_FIELDS, "cache", "by_name", "at_most"])
+            allowed = ", ".join([*_FIELDS, "cache", "by_name", "max_concurrent"])
             raise PlatformError(f"@step has no option {name!r}; the options are {allowed}")
         try:
             options.update({} if value is None else _FIELDS[name](value))

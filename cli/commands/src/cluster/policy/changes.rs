@@ -60,7 +60,7 @@ pub struct Changes {
     #[command(flatten)]
     pub finance: FinanceChanges,
     /// How long a run is left alone before it may be stopped for another: 30s
-    #[arg(long = "minimum-run", value_name = "TIME", value_parser = parse::duration_ms)]
+    #[arg(long = "min-runtime", alias = "minimum-run", value_name = "TIME", value_parser = parse::duration_ms)]
     pub minimum_run_ms: Option<u64>,
     /// After how long what a tenant held counts half as much in its turns: 24h; 0s: only what it
     /// holds now counts
@@ -88,13 +88,13 @@ pub struct Changes {
     #[arg(long, value_name = "TIME", value_parser = parse::wait)]
     pub idle_stop_after: Option<Wait>,
     /// The longest that one `platform runs justify` holds: 24h
-    #[arg(long = "longest-justification", value_name = "TIME", value_parser = parse::duration_ms)]
+    #[arg(long = "max-idle-exemption", alias = "longest-justification", value_name = "TIME", value_parser = parse::duration_ms)]
     pub longest_justification_ms: Option<u64>,
     /// How long a run waits after a failure before it is tried again, doubled with each: 5s
     #[arg(long = "retry-wait", value_name = "TIME", value_parser = parse::duration_ms)]
     pub retry_wait_ms: Option<u64>,
     /// The longest that a run waits before it is tried again: 5m
-    #[arg(long = "retry-wait-longest", value_name = "TIME", value_parser = parse::duration_ms)]
+    #[arg(long = "max-retry-wait", alias = "retry-wait-longest", value_name = "TIME", value_parser = parse::duration_ms)]
     pub retry_wait_longest_ms: Option<u64>,
     /// Image of runs that name none: registry.example/python:3.12; empty: they have no container
     #[arg(long, value_name = "IMAGE")]
@@ -106,8 +106,8 @@ pub struct Changes {
     /// Let packages come from any index again that a node or a run names
     #[arg(long = "no-package-index", value_name = "PACKAGE")]
     pub no_package_indexes: Vec<String>,
-    /// What deployments are made with, and what bounds them: replicas=2, most-replicas=20, gpus=1, cpu=4,
-    /// memory=16G, least-accuracy=0.75, approval-within=24h
+    /// What deployments are made with, and what bounds them: replicas=2, max-replicas=20, gpus=1, cpu=4,
+    /// memory=16G, min-accuracy=0.75, approval-timeout=24h
     #[arg(long, value_name = "KEY=VALUE", value_parser = serving_setting)]
     pub serving: Vec<ServingSetting>,
     /// What is done about a fault, as platform nodes show names it: xid-31=notify, 'xid-*=quarantine'

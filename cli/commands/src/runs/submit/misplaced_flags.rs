@@ -40,7 +40,7 @@ impl Misplaced {
             let flag = word.split_once('=').map_or(word.as_str(), |(flag, _)| flag);
             let name = flag.strip_prefix("--").unwrap_or_default();
             let mut known = run.get_arguments();
-            let Some(known) = known.find(|known| known.get_long() == Some(name)) else {
+            let Some(known) = known.find(|known| known.get_long() == Some(name) || known.get_aliases().is_some_and(|all| all.contains(&name))) else {
                 continue;
             };
             // Its value is the next word, unless it stands in this one.

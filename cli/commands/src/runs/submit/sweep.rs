@@ -53,7 +53,7 @@ pub struct Sweep {
     #[arg(long, value_name = "N", requires = "parameters", help_heading = MANY)]
     pub seed: Option<u64>,
     /// How many of a sweep run at once [default: all]
-    #[arg(long, value_name = "N", requires = "parameters", help_heading = MANY)]
+    #[arg(long = "max-concurrent", alias = "at-most", value_name = "N", requires = "parameters", help_heading = MANY)]
     pub at_most: Option<u32>,
 }
 

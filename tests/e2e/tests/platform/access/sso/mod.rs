@@ -329,7 +329,7 @@ fn access_follows_the_provider_through_a_group_change_an_outage_and_a_departure(
         .expect(0);
     // The refresh token has to survive a restart.
     company.platform.crash_and_restart();
-    company.admin("sign-on set --token-life 4s").expect(0);
+    company.admin("sign-on set --token-ttl 4s").expect(0);
     let mut wait_for = |company: &Company, expected: &str| {
         eventually(&format!("console and command line are {expected}"), || {
             let whoami = finish(&mut company.on_laptop(&["whoami", "--json"]));
@@ -381,7 +381,7 @@ fn access_follows_the_provider_through_a_group_change_an_outage_and_a_departure(
 
     // Her run and her schedule stay with the team.
     company.employ("2", "bob", &["leads"]);
-    company.admin("sign-on set --token-life 1h").expect(0);
+    company.admin("sign-on set --token-ttl 1h").expect(0);
     let (bob, _) = company.in_console("2");
     let token = &bob.cookies["platform-session"];
     company

@@ -40,7 +40,7 @@ fn start(coordinators: usize, database: Option<String>) -> Option<Cluster> {
     cluster.use_python(&root().join("target/sdk/system"));
     cluster.join_node("node-1", GPUS);
     cluster.join_node("node-2", GPUS);
-    cli(&cluster, "policy set --minimum-run 1ms");
+    cli(&cluster, "policy set --min-runtime 1ms");
     skip_run_ids(&cluster);
     let scripts = root().join("tests/e2e/tests/platform/runs/distributed");
     copy_project(&cluster, &scripts);

@@ -1,0 +1,44 @@
+//! JSON fields that have a standard name as well as their released one.
+//!
+//! Requests accept the standard name through `#[serde(alias)]`. Responses carry both. Our own clients send and read only
+//! the released name, which every coordinator knows.
+
+/// The released and the standard name of each such field, in every type of the HTTP API that has it.
+pub const RENAMED_FIELDS: [(&str, &str); 8] = [
+    ("most_alive", "max_concurrent"),
+    ("outlook", "start_estimate"),
+    ("gives_way", "preempts"),
+    ("claimant", "preemptor"),
+    ("claimant_tenant", "preemptor_tenant"),
+    ("spells", "allocations"),
+    ("heard", "reachable"),
+    ("heard_ago_ms", "heartbeat_age_ms"),
+];
+
+/// Makes a response type write the given fields under both names. The type needs `#[serde(remote = "ItsOwnName")]`,
+/// which turns the derived code into inherent functions. Not for types that are stored or that deny unknown fields.
+#[macro_export]
+macro_rules! serialize_both_names {
+    ($type:ident: $($field:ident as $standard:literal),+) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                type Released = $type;
+                #[derive(serde::Serialize)]
+                struct Both<'a> {
+                    #[serde(flatten, with = "Released")]
+                    released: &'a Released,
+                    $(#[serde(rename = $standard, skip_serializing_if = "serde_json::Value::is_null")]
+                    $field: serde_json::Value,)+
+                }
+                $(let $field = serde_json::to_value(&self.$field).map_err(serde::ser::Error::custom)?;)+
+                serde::Serialize::serialize(&Both { released: self, $($field),+ }, serializer)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                $type::deserialize(deserializer)
+            }
+        }
+    };
+}
