@@ -2,6 +2,7 @@
 
 mod access;
 mod agent_sessions;
+mod aliases;
 mod authorization;
 mod console_sessions;
 mod credentials;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 /// What a waiting run waits for, when it is expected to start, and what would make it start now.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "OutlookView")]
+#[serde(remote = "Outlook")]
 pub struct Outlook {
     /// Its position in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,6 +30,7 @@ pub struct Outlook {
     #[serde(default)]
     pub changes: Vec<Change>,
 }
+crate::serialize_both_names!(Outlook: gives_way as "preempts");
 
 /// Position of a run: the order of the tenants in the pool, and its place among the runs of its tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -81,6 +83,7 @@ pub struct GivesWay {
 /// A change to a request that would start the run now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ChangeView")]
+#[serde(remote = "Change")]
 pub struct Change {
     /// Flags of `platform run`, for example `--gpus 3`.
     pub flags: String,
@@ -90,6 +93,7 @@ pub struct Change {
     #[serde(default)]
     pub gives_way: Vec<String>,
 }
+crate::serialize_both_names!(Change: gives_way as "preempts");
 
 /// Estimated start of a run. Four of five runs are expected to start within the interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

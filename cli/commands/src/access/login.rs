@@ -25,7 +25,7 @@ Examples:
   # on a machine without a browser
   platform login --device
 
-  platform login --url https://one:7477,https://two:7477 --ca-fingerprint FINGERPRINT
+  platform login --url https://one:7477,https://two:7477 --ca-fingerprint SHA256
   platform login --url http://127.0.0.1:7477 --token-file token.txt";
 
 /// Sent in place of a token to the routes that need none.
@@ -43,7 +43,11 @@ pub struct Login {
     pub user: Option<String>,
     /// SHA-256 of a cluster's authority, as `platform cluster status` prints it: only whom it has
     /// certified is trusted
-    #[arg(long = "ca-fingerprint", alias = "authority", value_name = "FINGERPRINT")]
+    #[arg(
+        long = "ca-fingerprint",
+        alias = "authority",
+        value_name = "FINGERPRINT"
+    )]
     pub authority: Option<String>,
     /// Sign on in a browser on this machine [default on a terminal, if the platform has a provider]
     #[arg(long, conflicts_with_all = ["link", "device"])]

@@ -151,6 +151,7 @@ pub struct QuotaView {
 
 /// A run that is stopped for another one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "PreemptedView")]
 pub struct PreemptedView {
     /// Id of the run.
     pub run: String,
@@ -163,6 +164,7 @@ pub struct PreemptedView {
     /// Tenant of that run.
     pub claimant_tenant: String,
 }
+platform_spec::serialize_both_names!(PreemptedView: claimant as "preemptor", claimant_tenant as "preemptor_tenant");
 
 /// All quotas, with their current use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

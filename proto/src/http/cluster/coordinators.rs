@@ -79,6 +79,7 @@ pub struct BackupContents {
 
 /// One coordinator of a cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "CoordinatorView")]
 pub struct CoordinatorView {
     /// Id, which is never used again.
     pub id: u64,
@@ -93,6 +94,7 @@ pub struct CoordinatorView {
     /// Feature level that its version supports.
     pub feature_level: u32,
 }
+platform_spec::serialize_both_names!(CoordinatorView: heard as "reachable");
 
 /// Request for a join token. It admits one coordinator or agent, once, within an hour.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -13,6 +13,7 @@ pub struct NodeList {
 
 /// A node: a machine with an agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "NodeView")]
 pub struct NodeView {
     /// Name of the node.
     pub name: String,
@@ -62,6 +63,7 @@ pub struct NodeView {
     /// Whether its GPUs are simulated.
     pub simulated: bool,
 }
+platform_spec::serialize_both_names!(NodeView: heard_ago_ms as "heartbeat_age_ms");
 
 /// A fault of a node or of one of its devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

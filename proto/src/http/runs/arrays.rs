@@ -14,11 +14,13 @@ pub struct SweepRequest {
     pub parameters: Vec<BTreeMap<String, Value>>,
     /// Highest number of runs of the array that may be queued or running at once. Absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(alias = "max_concurrent")]
     pub most_alive: Option<u32>,
 }
 
 /// Number of runs that an array has, or would have.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "ElementCount")]
 pub struct ElementCount {
     /// Number of runs.
     pub size: u32,
@@ -29,6 +31,7 @@ pub struct ElementCount {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_parameters: Vec<BTreeMap<String, Value>>,
 }
+platform_spec::serialize_both_names!(ElementCount: most_alive as "max_concurrent");
 
 /// The place of a run in its array.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -46,6 +49,7 @@ pub struct ElementView {
 
 /// An array: many runs of one specification.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "ArrayView")]
 pub struct ArrayView {
     /// Id of the array, for example `array-17`. The number is that of its first run.
     pub id: String,
@@ -93,6 +97,7 @@ pub struct ArrayView {
     /// Currency, as an ISO 4217 code.
     pub currency: String,
 }
+platform_spec::serialize_both_names!(ArrayView: most_alive as "max_concurrent");
 
 impl ArrayView {
     /// Elements that have ended.

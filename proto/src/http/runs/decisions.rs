@@ -12,6 +12,7 @@ pub struct DecisionList {
 
 /// One decision about a run: it got devices, lost them, has to wait, or was refused.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "DecisionView")]
 pub struct DecisionView {
     /// Id of the decision.
     pub id: u64,
@@ -58,6 +59,7 @@ pub struct DecisionView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
 }
+platform_spec::serialize_both_names!(DecisionView: claimant as "preemptor");
 
 /// Devices that one member of a run got.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

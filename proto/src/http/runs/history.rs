@@ -20,6 +20,7 @@ pub struct HistoryPage {
 
 /// A run of a period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "HistoryRun")]
 pub struct HistoryRun {
     /// Id of the run, for example `run-17`.
     pub id: String,
@@ -47,9 +48,11 @@ pub struct HistoryRun {
     /// Cost in the period, in millionths of the currency.
     pub cost_micro: u64,
 }
+platform_spec::serialize_both_names!(HistoryRun: spells as "allocations");
 
 /// An array of a period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "HistoryArray")]
 pub struct HistoryArray {
     /// Id of the array, for example `array-17`.
     pub id: String,
@@ -63,3 +66,4 @@ pub struct HistoryArray {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most_alive: Option<u32>,
 }
+platform_spec::serialize_both_names!(HistoryArray: most_alive as "max_concurrent");

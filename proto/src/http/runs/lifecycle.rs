@@ -20,6 +20,7 @@ pub struct SubmitRequest {
     pub dry_run: bool,
     /// With `dry_run`: also return what the run would wait for, and when it would start. This takes the server longer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(alias = "start_estimate")]
     pub outlook: bool,
     /// Submit an array with these indexes, for example `1,3,7`, `0-10:2` (every second) or `0-99%8` (at most 8 at
     /// once).
@@ -32,6 +33,7 @@ pub struct SubmitRequest {
 
 /// The submitted run or array, or the plan of a dry run.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "SubmitResponse")]
 pub struct SubmitResponse {
     /// The run. Absent with `dry_run` and for an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,10 +75,11 @@ pub struct SubmitResponse {
     /// How many nodes lack what, if it would wait.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
-    /// What it would wait for, if `outlook` was requested.
+    /// What it would wait for, if `start_estimate` was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outlook: Option<Outlook>,
 }
+platform_spec::serialize_both_names!(SubmitResponse: outlook as "start_estimate");
 
 /// A run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -247,6 +250,7 @@ pub struct WatchLine {
 
 /// Why a run waits, runs or has ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "Explanation")]
 pub struct Explanation {
     /// Id of the run.
     pub run: String,
@@ -269,6 +273,7 @@ pub struct Explanation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
+platform_spec::serialize_both_names!(Explanation: outlook as "start_estimate");
 
 /// Details of a cancellation.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]

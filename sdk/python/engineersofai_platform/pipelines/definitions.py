@@ -34,7 +34,7 @@ class Step:
         if not hasattr(function, "__code__"):
             raise PlatformError(f"@step takes a function, not {function!r}; give options by name: @step(gpus=1)")
         if at_most is not None and (type(at_most) is not int or at_most < 1):
-            raise PlatformError(f"@step(at_most={at_most!r}) is not valid; expected a positive integer")
+            raise PlatformError(f"@step(max_concurrent={at_most!r}) is not valid; expected a positive integer")
         functools.update_wrapper(self, function, updated=())
         self._function = function
         self.name: str = function.__name__

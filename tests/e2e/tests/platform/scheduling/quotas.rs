@@ -140,7 +140,9 @@ fn a_dry_run_of_a_quota_says_who_would_give_back_and_changes_nothing() {
             "name": "borrower",
             "tenant": "guests",
             "claimant": waiting,
+            "preemptor": waiting,
             "claimant_tenant": "nlp",
+            "preemptor_tenant": "nlp",
         }])
     );
     let said = platform.cli(&set);

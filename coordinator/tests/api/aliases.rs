@@ -1,0 +1,60 @@
+//! Released names of routes and JSON fields mean the same as the names that replaced them.
+
+use crate::harness::Platform;
+use coordinator_api::routes::table;
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn both_paths_give_the_same_response() {
+    let platform = Platform::start().await;
+    let admin = platform.coordinator.admin_token.as_deref().unwrap();
+    for (operation, _) in table::all() {
+        let Some((_, standard)) = operation.renamed() else {
+            continue;
+        };
+        for token in [admin, "unknown"] {
+            let send = async |path: &str| {
+                let path = path.replace("{run}", "run-1");
+                platform
+                    .send(operation.method, &path, token, Vec::new())
+                    .await
+            };
+            assert_eq!(
+                send(operation.path).await,
+                send(standard).await,
+                "{standard}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn requests_take_either_field_name_and_responses_have_both() {
+    let platform = Platform::start().await;
+    let admin = platform.coordinator.admin_token.as_deref().unwrap();
+    // A user's own key that looks like a renamed field.
+    let parameters = json!([{"most_alive": 1}, {"most_alive": 2}, {"most_alive": 3}]);
+    for (limit, estimate) in [
+        ("most_alive", "outlook"),
+        ("max_concurrent", "start_estimate"),
+    ] {
+        let request = json!({
+            "spec": {"name": "x", "command": ["true"], "tags": {"team": "nlp"}},
+            "sweep": {"parameters": parameters, limit: 2},
+            "dry_run": true,
+            estimate: true,
+        });
+        let response = platform.json("POST", "/v1/runs", admin, &request).await;
+        assert_eq!(
+            response["elements"],
+            json!({"size": 3, "most_alive": 2, "max_concurrent": 2, "first_parameters": parameters})
+        );
+        assert_eq!(response["outlook"], response["start_estimate"]);
+    }
+    let cluster = platform
+        .json("GET", "/v1/cluster", admin, &Value::Null)
+        .await;
+    for name in ["heard", "reachable"] {
+        assert_eq!(cluster["coordinators"][0][name], true, "{name}");
+    }
+}
